@@ -275,17 +275,13 @@ bool registry_on_probe_result(struct node *n, const struct catalog_instance *i,
 
 /* ---- time ---- */
 
-/* Runs only while there are provisional entries, there is no leader, or the registry has just
- * changed. */
+/* Runs only while there are provisional entries or there is no leader. */
 static void tick(void *context)
 {
     struct node *n = context;
     struct partition *p = state(n);
     if (!registry_catalog(n) || n->state.stopping)
         return;
-    if (p->commit_due)
-        replica_persist_commit_index(n);
-    p->commit_due = false;
     provisional_update_catalog(registry_begin_provisional_change(n), replica_leader_id(n) != 0);
     registry_publish_provisional_changes(n);
     p->journal.failed = false;
@@ -308,42 +304,22 @@ static void each_second(struct node *n)
         p->good = (p->good + 1) / 2;
         p->bad /= 2;
     }
-    if (!replica_leader_id(n) || !registry_has_no_provisional_writes(n) || p->journal.failed ||
-        p->commit_due)
+    if (!replica_leader_id(n) || !registry_has_no_provisional_writes(n) || p->journal.failed)
         arm_timer(n);
 }
 
 /* ---- state changes ---- */
 
-static void note_commit(struct node *n)
-{
-    if (!registry_allows_provisional_writes(n) ||
-        !catalog_has_registrations(n->state.registry->catalog))
-        return;
-    state(n)->commit_due = true;
-    arm_timer(n);
-}
-
 static void changed(struct node *n, const struct machine_done *d)
 {
-    const struct catalog_touch *touched;
     if (!registry_allows_provisional_writes(n) && registry_has_no_provisional_writes(n))
         return;
     bool fresh = replica_is_caught_up(n) && !may_be_delayed(n, state(n)->merging.since_ms);
     provisional_on_kv_changes(registry_get_provisional_writes(n), d->own, d->n_own, fresh,
                               &state(n)->ages);
     send_ages(n);
-    if (catalog_get_invalidated_queries(n->state.registry->catalog, &touched))
-        note_commit(n);
-}
-
-/* Called when users or roles change. Schedules writing the commit index to disk. A restarted member
- * serves no client until it has applied the last permission change in its log, and without a leader
- * it can apply entries only up to the stored commit index. */
-static void authorized(struct node *n, const struct reply *reply)
-{
-    (void)reply;
-    note_commit(n);
+    if (!registry_has_no_provisional_writes(n))
+        arm_timer(n);
 }
 
 static void rebuild(struct node *n)
@@ -399,7 +375,6 @@ const struct subsystem partition_subsystem = { .name = "partition",
                                                .close = close,
                                                .changed = changed,
                                                .ours_alone = true,
-                                               .authorized = authorized,
                                                .dropped = rebuild,
                                                .installed = rebuild,
                                                .tick = each_second,

@@ -94,7 +94,6 @@ struct partition {
     int64_t complete_ms;
     uint64_t complete_term;
     unsigned sweeps;
-    bool commit_due;
 };
 
 /* True if the cluster has other members and its version supports provisional writes. */

@@ -395,11 +395,14 @@ bool cluster_auth_is_loaded(const struct node *n)
 }
 
 /* A member of a larger cluster that has applied nothing may have lost its disk and be about to be
- * refused by its peers. It must not answer reads from its empty state. */
+ * refused by its peers. It must not answer reads from its empty state. While it replays its log,
+ * its state is older than the one that it served before, and may include revoked keys. */
 bool cluster_can_serve_reads(const struct node *n)
 {
+    const struct replica *r = n->state.replica;
+    uint64_t applied = n->machine.applied_index;
     return cluster_auth_is_loaded(n) && !cluster_is_catching_up_after_join(n) &&
-           (n->state.replica->cluster.alone || n->machine.applied_index > 0);
+           (r->cluster.alone || (applied > 0 && applied >= r->stored_commit));
 }
 
 /* True if the applied state dates from before this member was added to the cluster. */

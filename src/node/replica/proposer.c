@@ -13,6 +13,9 @@
 /* Placeholder for a proposal that needs a read barrier but has not requested one yet. */
 #define FENCE_DUE UINT64_MAX
 
+/* Delay of a commit record. Each record can cost a sync of its own. */
+enum { COMMIT_RECORD_MS = 200 };
+
 /* ---- proposals ---- */
 
 bool replica_has_applied_known_commit(const struct node *n)
@@ -287,14 +290,31 @@ static void queue_records(struct node *n, const struct raft_update *u)
     }
 }
 
-void replica_persist_commit_index(struct node *n)
+/* A member that restarts without a leader applies its log only up to the last commit record. Every
+ * applied entry therefore needs one, or the member would return to old data and credentials. */
+static bool needs_commit_record(const struct node *n)
 {
+    const struct replica *r = n->state.replica;
+    return n->machine.applied_index > r->stored_commit && !r->cluster.alone &&
+           n->machine.level >= MACHINE_LEVEL_PROVISIONAL && !transfer_is_installing_snapshot(n);
+}
+
+static void schedule_commit_record(struct node *n)
+{
+    struct replica *r = n->state.replica;
+    if (r->upkeep && !r->commit_timer.place && needs_commit_record(n))
+        loop_timer_set(n->loop, &r->commit_timer, loop_now_ms(n->loop) + COMMIT_RECORD_MS);
+}
+
+void proposer_on_commit_timer(void *context)
+{
+    struct node *n = context;
     struct log_record r = { .type = LOG_COMMIT,
                             .index = n->machine.applied_index,
                             .term = n->machine.applied_term };
-    if (n->machine.level < MACHINE_LEVEL_PROVISIONAL || transfer_is_installing_snapshot(n) ||
-        !n->state.replica->records_number)
+    if (!needs_commit_record(n))
         return;
+    n->state.replica->stored_commit = r.index;
     log_batch_record(&n->state.replica->records, &r);
     node_request_loop_iteration(n);
 }
@@ -593,6 +613,8 @@ static void disk_done(struct job *job)
     store_space_add_log_bytes(n, d->records.len);
     histogram_add(&n->metrics.sync_seconds, d->took_us);
     histogram_add(&n->metrics.fine_sync_seconds, d->took_us);
+    if (!d->number) /* only a commit record: Raft has stored nothing since startup */
+        return;
     struct raft_event event = { .type = RAFT_PERSISTED, .persisted = d->number };
     enum err e = proposer_step_raft_and_update(n, &event);
     CHECK(e == ERR_OK);
@@ -630,6 +652,7 @@ void proposer_on_checkpoint_installed(struct node *n)
         proposal_queue_pop(&n->state.replica->awaited);
         proposal_report_failure(n, &a.proposal, ERR_LEADER_FAILED);
     }
+    n->state.replica->stored_commit = n->machine.applied_index;
     subsystems_on_state_installed(n);
     subsystems_recheck_permissions(n);
     digest_on_entry_applied(n);
@@ -644,6 +667,7 @@ void proposer_process_pending(struct node *n)
     submit(n);
     start_disk_write(n);
     apply_committed_entries(n);
+    schedule_commit_record(n);
     leasing_retry_renewals(n);
     submit(n);
     start_disk_write(n);

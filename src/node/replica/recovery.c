@@ -147,6 +147,7 @@ bool recovery_load_data_dir(struct node *n, struct raft_member *members, size_t 
         struct raft_event event = { .type = RAFT_START, .start = &r.start };
         e = proposer_step_raft_and_update(n, &event);
         n->state.replica->ready_index = raft_last_index(n->state.replica->raft);
+        n->state.replica->stored_commit = n->state.replica->update.commit_index;
         digest_on_entry_applied(n);
         snprintf(why, sizeof(why), "the log does not fit the checkpoint: %s", err_text(e));
     }

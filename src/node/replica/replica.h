@@ -81,9 +81,6 @@ bool replica_is_follower_recently_active(const struct node *n, uint64_t id);
 uint64_t replica_lag(const struct node *n);
 /* True once this member has caught up with a leader since it started. */
 bool replica_has_caught_up_once(const struct node *n);
-/* Records the applied index in the log, so that after a restart this member can apply entries up to
- * that index even without a leader. */
-void replica_persist_commit_index(struct node *n);
 
 /* ---- requests to the leader ---- */
 

@@ -149,6 +149,7 @@ struct replica {
     struct storage *storage;
     struct buf records; /* log records waiting for the disk */
     uint64_t records_last, records_number;
+    uint64_t stored_commit;       /* index up to which a restart applies the log without a leader */
     struct worker *disk, *writer; /* the threads that write the log and the checkpoints */
     struct disk_job disk_job;
     bool disk_busy;
@@ -195,7 +196,7 @@ struct replica {
     uint32_t segment_bytes; /* LOG_SEGMENT_BYTES, except in tests */
     /* Called when a peer reports that this member was removed or its data directory replaced. */
     void (*banned)(struct node *n);
-    struct loop_timer lease_timer, space_timer, raft_timer;
+    struct loop_timer lease_timer, space_timer, raft_timer, commit_timer;
 };
 
 static inline const struct replica_regions *region_hooks_of(const struct node *n)
@@ -249,6 +250,7 @@ void proposer_on_checkpoint_installed(
     struct node *n); /* called after a received checkpoint replaced the state */
 void proposer_expire_requests(struct node *n);
 void proposer_on_raft_timer(void *context);
+void proposer_on_commit_timer(void *context);
 
 void replica_update_staleness(struct node *n); /* called when Raft may know a newer commit index */
 void replica_check_for_stall(struct node *n);  /* called every second */
