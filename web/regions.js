@@ -507,7 +507,8 @@ const conflictCard = (view, names, page, read) => {
             "None. When two regions write a key at the same time, the replaced value is kept here.",
           ),
         );
-  const missing = `No answer from ${page.unreachable.join(", ")}: the list may be incomplete.`;
+  const why = page.denied?.length ? "No access to" : "No answer from";
+  const missing = `${why} ${page.unreachable.join(", ")}: the list may be incomplete.`;
   return card(
     "Conflicts",
     page.unreachable.length ? h("div", {}, padded(banner("warn", missing)), list) : list,

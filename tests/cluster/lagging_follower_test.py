@@ -1,6 +1,7 @@
 """A follower that lags validates a request against everything that was acknowledged before it."""
 import contextlib
 import http.client
+import json
 import os
 import ssl
 import tempfile
@@ -193,6 +194,23 @@ class LaggingFollowerTest(unittest.TestCase):
         self.must("PUT", "/v1/roles/after", {})
         self.must("PUT", "/v1/keys/watched", b"1")
         self.assertIn("watched", watch.read().text)
+
+    def test_linearizable_etcd_watches_and_status(self) -> None:
+        query = "?consistency=linearizable"
+        watch = http.client.HTTPConnection("127.0.0.1", self.follower.port, timeout=SECONDS)
+        self.addCleanup(watch.close)
+        self.catch_up()
+        with self.lagging():
+            put = self.must("POST", "/v3/kv/put", {"key": "YQ=="})
+            watch.request("POST", "/v3/watch" + query, '{"create_request": {"key": "YQ=="}}' * 2,
+                          {"authorization": self.root})
+            status = self.send(self.follower, "POST", "/v3/maintenance/status" + query, {})
+        stream = watch.getresponse()
+        created = [json.loads(stream.readline())["result"] for _ in range(2)]
+        self.assertEqual([int(c.get("watch_id", 0)) for c in created], [0, 1])
+        for answer in *created, status.result()[1]:
+            self.assertGreaterEqual(int(answer["header"]["revision"]),
+                                    int(put["header"]["revision"]))
 
     def test_a_new_role_does_not_fail_an_etcd_write(self):
         with self.lagging():

@@ -111,6 +111,18 @@ class Trust(Regions):
         eventually(lambda: status(eu) == status(us) == 200)
 
 
+class Messages(Regions):
+    def test_refusals_name_their_cause(self) -> None:
+        eu, us = self.start()
+        eventually(lambda: all(r.get("regions")["upgraded"] for r in (eu, us)))
+        eu.cli("region", "share", "p/", "home", *AS_ROOT)
+        for prefix, cause in ("p/", "include the home region, eu"), ("q/", "is not in the list"):
+            self.assertIn(cause, eu.cli("region", "share", prefix, "home", "us", "--force",
+                                        *AS_ROOT, status=1))
+        us.cli("auth", "disable", *AS_ROOT)
+        self.assertIn("access denied by region eu", us.cli("region", "conflicts"))
+
+
 class Denylists(Regions):
     def test_logouts_survive_a_removal(self) -> None:
         key = self.enterContext(tempfile.NamedTemporaryFile(buffering=0))

@@ -993,7 +993,7 @@ class Clocks(Regions):
         self.assertIn("deleted version", us.cli("region", "restore", conflict["id"], status=1))
 
     def test_a_clock_that_is_ahead_does_not_expire_logouts(self):
-        eu, = self.regions(eu=1)
+        eu, = self.regions("--auth-token-ttl=1", eu=1)
         eu.cli("put", "confman/revoked/" + "a" * 64, str(int(time.time() + 3600) * 1000))
         eu.door.kill()
         self.set_clock(eu.door, 7200)
@@ -1001,6 +1001,22 @@ class Clocks(Regions):
         eu.cli("put", "confman/revoked/b", "1")
         eventually(lambda: not eu.count("confman/revoked/b"))
         self.assertEqual(eu.count("confman/revoked/"), 1)
+
+    @pytest.mark.check
+    def test_a_clock_that_is_ahead_keeps_new_logouts_and_revoked_certificates(self) -> None:
+        eu, = self.regions(eu=1)
+        eu.do("POST", "mesh/init", dict(domain="example.org"))
+        eu.cli("mesh", "revoke", "a" * 32)
+        eu.door.kill()
+        self.set_clock(eu.door, 40 * 86400)
+        eu.door.start().wait_ready(PATIENCE)
+        eu.cli("put", "confman/revoked/" + "a" * 64, str(int(time.time() + 300) * 1000))
+        for count, letter in enumerate("bcde", 2):  # Each waits for another periodic scan.
+            eu.cli("put", "confman/revoked/signout:" + letter, "1")
+            eventually(lambda: not eu.count("confman/revoked/signout:"))
+            eu.cli("mesh", "revoke", letter * 32)
+            self.assertEqual(eu.get("mesh")["authority"]["revoked"], count)
+        self.assertEqual((eu.count("confman/mesh/revoked/"), eu.count("confman/revoked/")), (5, 1))
 
     @pytest.mark.soak
     def test_a_revocation_that_arrives_during_a_restamp_wins(self):

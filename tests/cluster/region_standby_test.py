@@ -192,6 +192,29 @@ class Standby(unittest.TestCase):
         for key in returning:
             copy.do("GET", "keys/" + key)
 
+    def test_a_resolved_conflict_returns_if_no_holder_has_the_restored_value(self) -> None:
+        f = self.enterContext(Federation(ap=1, eu=1, us=1))
+        ap, eu, us = f.join()
+        eu.cli("region", "share", "r/", "replicated", "eu", "us")
+        f.settle()
+        with f.without(us):
+            for r in eu, us:
+                for key in "restored", "discarded":
+                    r.do("PUT", "keys/r/" + key, r.name)
+        eu.cli("snapshot", "save", f.folder + "/backup.snap")
+        us.door.kill()  # Like a restored region, it will lack the restored value.
+        ids = {c["key"]: c["id"] for c in eu.get("conflicts")["items"]}
+        eu.cli("region", "restore", ids["r/restored"])
+        eu.do("DELETE", "conflicts/" + ids["r/discarded"])
+        eventually(lambda: ap.count("confman/resolved/") == 2)
+        eu.door.kill()
+        us.door.start().wait_ready(PATIENCE)
+        copy = self.restore_elsewhere(f, f.folder + "/backup.snap", number=41)
+        copy.cli("region", "rejoin", "--force")
+        ap.cli("region", "add", "eu", "--peer", copy.peers[0])
+        eventually(lambda: copy.count("confman/conflict/") < 2)
+        self.assertEqual([c["key"] for c in copy.get("conflicts")["items"]], ["r/restored"])
+
     def test_a_backup_of_a_new_standby_keeps_its_writes(self):
         f = self.enterContext(Federation(eu=1, us=1))
         eu, us = f.join()

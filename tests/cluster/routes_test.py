@@ -34,6 +34,8 @@ HIDDEN = "not-for-you"      # the value of every foreign resource
 # What the leader writes by itself, and the keys of locks, whose leases expire after a minute.
 LEADER_KEYS = re.compile(r"confman/(services/|probes|mesh/)|.*\.\d+/[0-9a-f]+$")
 DNS_OWN, DNS_FOREIGN = dict(t="app-dns", a=7), dict(t="hid-dns", a=8)
+REST_READS = [one for one in ROWS if one.protocol == "rest" and not routes.writes(one)
+              and one.route != "SAY" and "consistency" not in one.path]
 
 # Rows that are known to fail, by test. A row that passes fails the test until it is removed here.
 KNOWN_GAPS: dict = {}
@@ -451,6 +453,20 @@ class Routes(unittest.TestCase):
             self.expect(one, (answer.verdict == UNAVAILABLE) != routes.is_available(one),
                         str(answer))
         self.report("no quorum")
+        strict = [(one, dict(words, consistency=level)) for one, words in prepared
+                  for level in ("linearizable", "home") if one in REST_READS]
+        for one, answer in self.send_all(self.client, strict):
+            self.expect(one, answer.verdict == UNAVAILABLE or answer.status == 400, str(answer))
+        self.report("no quorum for a level")
+
+    def test_a_consistency_level_changes_no_permission(self) -> None:
+        for one in REST_READS:
+            words = self.prepare(one)
+            for user in "nobody", "none", "root":
+                before = self.client.request(one, user, words)
+                after = self.client.request(one, user, dict(words, consistency="local"))
+                self.expect(one, before.status == after.status, f"{user}: {after}")
+        self.report("a level with a quorum")
 
 
 @confman_only

@@ -150,7 +150,10 @@ class Client:
 
     def send(self, one, user, words):
         if one.protocol not in GRPC_PROTOCOLS:
-            return self.http(user, one.method, substitute(one.path, words),
+            path = substitute(one.path, words)
+            if "consistency" in words:
+                path += ("&" if "?" in path else "?") + "consistency=" + words["consistency"]
+            return self.http(user, one.method, path,
                              substitute(one.body, words), one.protocol,
                              one in routes.STREAMS or one in routes.DOWNLOADS)
         if one.protocol == "etcd":

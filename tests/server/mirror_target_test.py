@@ -67,15 +67,15 @@ class MirrorTarget(CommandTest):
         self.mirror(status=1)  # The mark is now newer than the other writer's key.
         self.delete_and_compact()
         done = self.mirror(status=1)
-        self.assertIn("deleted 1 keys of the target, such as m/2", done.stdout)
-        self.assertIn("kept 1 keys that only the target has, such as m/mine", done.stderr)
+        self.assertIn("deleted 1 key of the target, such as m/2", done.stdout)
+        self.assertIn("kept 1 key that only the target has, such as m/mine", done.stderr)
         self.assertEqual(self.keys(), ["m/1", "m/3", "m/mine"])
 
     def test_without_the_history_of_the_target_nothing_is_deleted(self):
         self.mirror()
         self.compact(self.node)
         self.delete_and_compact()
-        self.assertIn("kept 1 keys", self.mirror(status=1).stderr)
+        self.assertIn("kept 1 key", self.mirror(status=1).stderr)
         self.assertEqual(self.keys(), ["m/1", "m/2"])
         self.mirror("--overwrite")
         self.assertEqual(self.keys(), ["m/1"])
@@ -211,7 +211,7 @@ class MirrorTarget(CommandTest):
         self.cli("put", "m/mine", "x")
         self.assertRegex(self.mirror(status=1).stderr, "3 keys differ, such as m/1;.*--overwrite")
         self.cli("put", "a/3", "source", node=self.source)
-        self.assertIn("deleted 1 keys of the target, such as m/mine, and replaced the value of 1",
+        self.assertIn("deleted 1 key of the target, such as m/mine, and replaced the value of 1",
                       self.mirror("--overwrite").stdout)
         self.assertEqual(self.keys(), ["m/1", "m/2", "m/3"])
         self.assertEqual(self.cli("get", "m/1", "--print-value-only"), "source\n")

@@ -44,7 +44,10 @@ static void print_report(const json_t *report)
     }
     if (problems)
         printf("\n%zu problem%s. Writes %s.\n", problems, problems == 1 ? "" : "s",
-               jsonr_get_bool(report, "writable") ? "work" : "through this member fail");
+               jsonr_get_bool(report, "writable") ? "work"
+               : jsonr_get_bool(report, "local_keys_writable")
+                   ? "of local keys work, but some or all shared keys cannot be written here"
+                   : "through this member fail");
     else if (json_array_size(gaps))
         puts("\nNo problems found, but some checks could not be made.");
     else

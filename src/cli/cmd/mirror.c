@@ -409,16 +409,16 @@ static int copy(struct mirror *m, int64_t revision)
     m->done = revision;
     m->walked = true;
     if (m->deleted.n || m->replaced.n)
-        printf("deleted %" PRIu64 " keys of the target%s, and replaced the value of %" PRIu64
+        printf("deleted %" PRIu64 " key%s of the target%s, and replaced the value of %" PRIu64
                "%s\n",
-               m->deleted.n, terminal_escape(m->deleted.example), m->replaced.n,
-               terminal_escape(m->replaced.example));
+               m->deleted.n, m->deleted.n == 1 ? "" : "s", terminal_escape(m->deleted.example),
+               m->replaced.n, terminal_escape(m->replaced.example));
     fflush(stdout);
     if (m->kept.n)
         cli_error(EXIT_DONE,
-                  "kept %" PRIu64 " keys that only the target has%s, because another writer "
+                  "kept %" PRIu64 " key%s that only the target has%s, because another writer "
                   "may have stored them; --overwrite deletes them",
-                  m->kept.n, terminal_escape(m->kept.example));
+                  m->kept.n, m->kept.n == 1 ? "" : "s", terminal_escape(m->kept.example));
     return EXIT_DONE;
 }
 

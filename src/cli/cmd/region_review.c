@@ -50,13 +50,25 @@ static bool is_only_in(const json_t *c, const char *region)
            span_is(jsonr_string_to_span(json_array_get(holders, 0)), region);
 }
 
+static bool has_denied_access(const json_t *answer, const json_t *region)
+{
+    const json_t *names = json_object_get(answer, "denied");
+    for (size_t i = 0; i < json_array_size(names); i++)
+        if (json_equal(json_array_get(names, i), region))
+            return true;
+    return false;
+}
+
 void region_warn_unreachable(const json_t *answer)
 {
     const json_t *names = json_object_get(answer, "unreachable");
-    for (size_t i = 0; i < json_array_size(names); i++)
-        if (json_is_string(json_array_get(names, i)))
-            fprintf(stderr, "warning: no answer from region %s; its conflicts are not included\n",
-                    terminal_escape(json_string_value(json_array_get(names, i))));
+    for (size_t i = 0; i < json_array_size(names); i++) {
+        const json_t *name = json_array_get(names, i);
+        if (json_is_string(name))
+            fprintf(stderr, "warning: %s region %s; its conflicts are not included\n",
+                    has_denied_access(answer, name) ? "access denied by" : "no answer from",
+                    terminal_escape(json_string_value(name)));
+    }
 }
 
 /* Appends the conflicts that `matches` accepts for the named region to the array `found`, oldest

@@ -1,5 +1,6 @@
 /* `confman status`: prints the status of one server, which may be any etcd server, and of all
  * members of a confman cluster. It fails if the cluster cannot accept writes. */
+#include "base/format.h"
 #include "cli/cmd/cmd.h"
 #include "cli/cmd/health.h"
 #include "cli/message.h"
@@ -153,6 +154,8 @@ static int run_status(const struct options *o, struct arena *arena)
     else
         print_fields(o, &r, report);
     const char *reason = why_unwritable(o, &r, report, arena);
+    if (jsonr_get_bool(report, "local_keys_writable"))
+        reason = arena_format(arena, "%s. Local keys are not affected", reason);
     status = reason ? fail_unwritable(reason) : EXIT_DONE;
     json_decref(report);
     return status;

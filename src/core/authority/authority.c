@@ -142,8 +142,12 @@ bool ca_is_revoked(const struct authority *a, struct span serial)
 bool ca_revoke_serial(struct authority *a, struct span serial, int64_t now_s, bool drop)
 {
     size_t kept = 0;
+    /* Even a trusted clock can be wrong, so an expired serial stays until its place is needed. */
+    drop = drop && a->n_revoked == AUTHORITY_REVOKED_MAX && !ca_is_revoked(a, serial);
     for (size_t i = 0; i < a->n_revoked; i++)
-        if ((!drop || a->revoked_until_s[i] > now_s) && !span_equal(a->revoked[i], serial)) {
+        if (drop && a->revoked_until_s[i] <= now_s) {
+            drop = false;
+        } else if (!span_equal(a->revoked[i], serial)) {
             a->revoked[kept] = a->revoked[i];
             a->revoked_until_s[kept++] = a->revoked_until_s[i];
         }

@@ -82,7 +82,7 @@ enum authority_task ca_next_rotation_task(const struct authority *a, int64_t now
 void ca_advance_rotation(struct authority *a, int64_t now_s, bool forced);
 
 bool ca_is_revoked(const struct authority *a, struct span serial);
-/* Revokes a serial. With `drop`, also drops the serials of certificates that have expired. Returns
+/* Revokes a serial. With `drop`, a full list drops its oldest serial that has expired. Returns
  * false if AUTHORITY_REVOKED_MAX is reached. */
 bool ca_revoke_serial(struct authority *a, struct span serial, int64_t now_s, bool drop);
 

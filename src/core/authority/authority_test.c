@@ -44,7 +44,11 @@ TEST(authority_bounds_revocations)
     }
     EXPECT(!ca_revoke_serial(&a, SPAN("more"), longest_s - 1, true));
     EXPECT(!ca_revoke_serial(&a, SPAN("more"), longest_s, false));
-    EXPECT(ca_revoke_serial(&a, SPAN("more"), longest_s, true) && a.n_revoked == 1);
+    EXPECT(ca_revoke_serial(&a, SPAN("more"), longest_s, true));
+    EXPECT(a.n_revoked == AUTHORITY_REVOKED_MAX &&
+           !ca_is_revoked(&a, span_of(numbers, sizeof(*numbers))));
+    a.n_revoked = 1;
+    EXPECT(ca_revoke_serial(&a, SPAN("more"), longest_s, true) && a.n_revoked == 2);
 }
 
 static struct authority_region two[2];

@@ -143,7 +143,9 @@ struct jdoc *impact_parse_value(struct impact *m, struct found value, struct are
 /* Adds to the work done, and sets m->over if the total exceeds IMPACT_WORK_MAX. */
 void impact_charge_work_budget(struct impact *m, size_t work);
 #define IMPACT_OVER_MESSAGE                                                                        \
-    "it reaches too many values to check their guards and schemas: change fewer keys at once"
+    "it reaches too many values to check their guards and schemas: reduce the size or "            \
+    "number of the configs that refer to it or inherit it. If it has several keys, "               \
+    "change fewer keys at once"
 /* Computes the impact of a change set's items. */
 struct impact *impact_compute_for_change_set(const struct change_set *c, const struct kv *kv,
                                              struct arena *arena);

@@ -827,7 +827,10 @@ void call_handle_grpc_message(struct call *call, struct span message, struct req
         call_finish(call, 13, "this call has one message");
         return;
     }
+    bool first = !call->asked;
     call->asked = true;
+    if (call->consistency && call_hold_message_for_read_index(call, message, first))
+        return;
     if (kind == GRPC_REFLECTION) {
         reflect(call, message);
         return;

@@ -50,6 +50,13 @@ enum err call_parse_consistency(struct call *call, const struct http_request *he
     return e == ERR_OK ? call->node->subsystems.hooks->regions->head(call, head) : e;
 }
 
+bool call_wants_latest_state(const struct call *call)
+{
+    int level = call->rest && call->rest->consistency > call->consistency ? call->rest->consistency
+                                                                          : call->consistency;
+    return level == CONSISTENCY_LINEARIZABLE || level >= CONSISTENCY_HOME;
+}
+
 bool call_is_other_region(const struct call *call, struct span region)
 {
     return region.len && !span_equal(region, regions_local_name(call->node->machine.regions));

@@ -462,16 +462,15 @@ static bool validates_on_old_state(const struct call *call)
            rest->request.type != REQUEST_MEMBER_CANCEL;
 }
 
-/* True if the caller asks for the latest state on a route that reads this member's own by default,
- * and whose handler does not look at the consistency level. */
+/* True if a read asks for the latest state, and must wait for a read index before its handler
+ * starts. Reads of the store wait in call_dispatch. */
 static bool wants_latest_local_view(const struct call *call)
 {
     const struct rest_call *rest = call->rest;
-    return (rest->consistency == CONSISTENCY_LINEARIZABLE ||
-            rest->consistency == CONSISTENCY_HOME) &&
-           (rest->route == ROUTE_SNAPSHOT || rest->route == ROUTE_TIMELINE ||
-            rest->route == ROUTE_SEARCH || rest->route == ROUTE_SUBSCRIBE ||
-            rest->route == ROUTE_JOIN_TOKENS);
+    if (!call_wants_latest_state(call) || rest_request_modifies_state(rest, &call->http))
+        return false;
+    return handler_of(call)->start != call_send_rest_to_store ||
+           rest->request.type == REQUEST_STATUS;
 }
 
 static void plan_rest_caught_up(struct call *call)
@@ -482,8 +481,10 @@ static void plan_rest_caught_up(struct call *call)
 
 static void rest_parsed(struct call *call)
 {
-    if (validates_on_old_state(call) || wants_latest_local_view(call))
+    if (validates_on_old_state(call))
         call_await_read_index(call, CALL_STRICT, plan_rest_caught_up);
+    else if (wants_latest_local_view(call))
+        call_await_latest_state(call, plan_rest_caught_up);
     else
         plan_rest(call);
 }

@@ -214,6 +214,12 @@ void call_filter_list_by_permission(struct call *call, const struct request *r, 
  * use a struct call_request. */
 void call_await_read_index(struct call *call, enum call_consistency consistency,
                            void (*resume)(struct call *call));
+/* True if the caller has named a consistency level that needs a read index. */
+bool call_wants_latest_state(const struct call *call);
+/* Queues a gRPC message and returns true if the call must wait for a read index before it opens. */
+bool call_hold_message_for_read_index(struct call *call, struct span message, bool first);
+/* Waits for a read index on a route that may be public. `resume` must authorize the caller. */
+void call_await_latest_state(struct call *call, void (*resume)(struct call *call));
 /* Authorizes the requests that are suspended in call_suspend again, and refuses those that have
  * lost their credential or permissions. */
 void call_reauthorize_waiting(struct node *n);

@@ -677,6 +677,78 @@ void call_await_read_index(struct call *call, enum call_consistency consistency,
     call_submit(call, &c->request);
 }
 
+static void submit_barrier(struct call *call, struct call_request *request,
+                           const struct call_ops *ops)
+{
+    struct request who = { .type = REQUEST_TXN };
+    *request = (struct call_request){ .ops = ops, .consistency = CALL_STRICT, .unmetered = true };
+    /* A credential that is valid now must still be valid after the wait. */
+    request->credential_optional = login_set_request_author(call, &who) != ERR_OK;
+    call_submit(call, request);
+}
+
+void call_await_latest_state(struct call *call, void (*resume)(struct call *call))
+{
+    static const struct call_ops ops = { .run = caught_up };
+    struct catch_up *c = ARENA_NEW(&call->arena, struct catch_up);
+    c->resume = resume;
+    submit_barrier(call, &c->request, &ops);
+}
+
+struct held_messages {
+    struct call_request request;
+    struct buf bytes; /* each message follows its length */
+};
+
+static void free_held_messages(struct call_request *request)
+{
+    buf_close(&((struct held_messages *)request)->bytes);
+}
+
+static void run_held_messages(struct call_request *request)
+{
+    struct call *call = request->call;
+    struct span message,
+        rest = arena_copy(&call->arena, buf_all(&((struct held_messages *)request)->bytes));
+    uint32_t len;
+    call_detach_request(request);
+    while (!call->ended && span_u32(&rest, &len) && span_take(&rest, len, &message))
+        (call_flagd(call) ? call_flagd_on_request : call_decode_and_dispatch)(call, message);
+    if (call->watch && call_gateway(call) && !call->ended)
+        call_gateway_resume(call); /* The gateway does not read its body during a wait. */
+}
+
+/* True for the gRPC methods that use this member's state without a read of the store. Clients may
+ * send "home" with every call to have their writes forwarded, so it does not apply to Status. */
+static bool method_needs_barrier(const struct call *call)
+{
+    enum grpc_kind kind = call->method->kind;
+    if (kind == GRPC_WATCH || kind == GRPC_FLAGD_STREAM || kind == GRPC_SNAPSHOT)
+        return call_wants_latest_state(call);
+    return call->consistency == CONSISTENCY_LINEARIZABLE &&
+           span_is(span_text(call->method->path), "/etcdserverpb.Maintenance/Status");
+}
+
+bool call_hold_message_for_read_index(struct call *call, struct span message, bool first)
+{
+    static const struct call_ops ops = { .run = run_held_messages, .gone = free_held_messages };
+    struct held_messages *held = (struct held_messages *)call->work;
+    if (first ? !method_needs_barrier(call)
+              : call->work->ops != &busy_ops || held->request.ops != &ops)
+        return false;
+    if (first) {
+        held = ARENA_NEW(&call->arena, struct held_messages);
+        buf_open(&held->bytes, &call->node->alloc);
+    }
+    buf_u32(&held->bytes, (uint32_t)message.len);
+    buf_span(&held->bytes, message);
+    if (first)
+        submit_barrier(call, &held->request, &ops);
+    else if (held->bytes.len > call->node->state.serve->body_bytes_max)
+        call_refuse(&held->request, ERR_BODY_TOO_LARGE);
+    return true;
+}
+
 /* ---- requests to the key-value store ----
  *
  * etcd's API, and most routes of REST, gRPC, OFREP and flagd, decode to a struct request. It

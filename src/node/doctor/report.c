@@ -85,6 +85,8 @@ void doctor_write_report(const struct doctor_report *r, struct jsonw *w)
     jsonw_put_bool(w, "writable", !r->unwritable);
     if (r->unwritable)
         jsonw_put_string(w, "unwritable_reason", r->unwritable);
+    if (r->local_keys_writable)
+        jsonw_put_bool(w, "local_keys_writable", true);
     if (r->cluster->copy)
         jsonw_put_bool(w, "copy", true);
     jsonw_put_number(w, "revision", r->cluster->revision);

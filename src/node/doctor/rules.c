@@ -56,8 +56,9 @@ static void add_gap(struct doctor_report *r, unsigned checks, const struct docto
 
 static void block_writes(struct doctor_report *r, const struct doctor_finding *f)
 {
-    if (!r->unwritable)
+    if (!r->unwritable || r->local_keys_writable)
         r->unwritable = f->title;
+    r->local_keys_writable = false;
 }
 
 static const char *format_duration(struct doctor_report *r, int64_t ms)
@@ -627,10 +628,12 @@ static void check_regions(struct doctor_report *r)
         bool blocks = span_is(a->kind, "fenced") || span_is(a->kind, "standby") ||
                       span_is(a->kind, "clock_skew") || span_is(a->kind, "removed") ||
                       (c->standby && span_is(a->kind, "duplicate"));
-        if (blocks && !r->unwritable)
+        if (blocks && !r->unwritable) {
             /* Use the alarm's text as the reason why writes fail, since it starts with the
              * cause. */
             r->unwritable = f->action;
+            r->local_keys_writable = true;
+        }
     }
     for (size_t i = 0; i < c->n_regions; i++) {
         const struct doctor_region *o = &c->regions[i];

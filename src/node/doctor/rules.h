@@ -138,7 +138,8 @@ struct doctor_report {
     struct arena *arena;
     struct doctor_finding *findings; /* the most severe first */
     struct doctor_gap *gaps;
-    const char *unwritable; /* why writes fail, or NULL */
+    const char *unwritable;   /* why writes fail, or NULL */
+    bool local_keys_writable; /* `unwritable` applies only to keys that regions share */
 };
 
 struct doctor_certificate {

@@ -238,6 +238,7 @@ TEST(doctor_fenced_home_is_not_writable)
     EXPECT(says(WRITABLE));
     alarm.kind = SPAN("fenced");
     EXPECT(!says(WRITABLE) && says("\"unwritable_reason\":\"No majority\""));
+    EXPECT(says("\"local_keys_writable\":true"));
 }
 
 TEST(doctor_sinks_and_regions)

@@ -648,7 +648,10 @@ static bool may_still_be_in_use(struct call *call, struct span token)
     struct jwt_parts parts;
     struct span letters;
     uint64_t index;
-    if (!auth_enabled(n->machine.auth) || token_is_revoked(n, token))
+    uint8_t hash[TOKEN_HASH];
+    revoke_compute_token_hash(token, hash);
+    /* A session that has only reached its end would work again if the clock is set back. */
+    if (!auth_enabled(n->machine.auth) || token_revocation_time_ms(n, hash) == BEARER_ENDED)
         return false;
     if (token_parse_simple(token, &letters, &index))
         return !replica_cluster(n)->alone || regions_current_table(n->machine.regions) ||
@@ -670,6 +673,16 @@ const char *login_why_logout_keeps_credential(struct call *call)
     return NULL;
 }
 
+/* Returns the whole lifetime of a JWT that expires at end_ms, or 0 if it is unknown. */
+static int64_t token_lifetime_ms(struct node *n, struct span token, int64_t end_ms)
+{
+    struct jwt_parts parts;
+    int64_t issued_s =
+        jwt_split(token, &n->turn, &parts) == ERR_OK ? jwt_issued_s(parts.claims) : 0;
+    int64_t ms = issued_s > 0 && issued_s < end_ms / 1000 ? end_ms - issued_s * 1000 : 0;
+    return ms < REVOKED_LAST_MS ? ms : REVOKED_LAST_MS;
+}
+
 bool login_revoke_callers_token(struct call *call)
 {
     struct node *n = call->node;
@@ -686,6 +699,9 @@ bool login_revoke_callers_token(struct call *call)
     int64_t end_ms = login_token_expiry_ms(n, said);
     if (!end_ms)
         return false;
+    /* The clock may be ahead, so assume that the token has its whole lifetime left. */
+    int64_t latest_ms = loop_wall_ms(n->loop) + token_lifetime_ms(n, said, end_ms);
+    end_ms = end_ms > latest_ms ? end_ms : latest_ms;
     /* The record must last until the streams have been rechecked, even if the token has expired. */
     int64_t rechecked_ms = loop_wall_ms(n->loop) + RECHECK_MS;
     enum err e =

@@ -295,8 +295,12 @@ static void update_revision_ages(struct node *n)
  * expire it early, and the token would work again once the clock is corrected. */
 static bool has_outlived_token(const struct node *n, const struct kv_version *v)
 {
+    /* The clock may already have been ahead at the logout, so wait for at least a token's TTL. */
+    int64_t until_ms = kv_updated_ms(v) + login_token_ttl_ms(n);
+    if (until_ms < time_of(v, false))
+        until_ms = time_of(v, false);
     int i = 0;
-    while (i < REVISION_AGES - 1 && kv_updated_ms(v) + (INT64_C(1000) << i) < time_of(v, false))
+    while (i < REVISION_AGES - 1 && kv_updated_ms(v) + (INT64_C(1000) << i) < until_ms)
         i++;
     return v->mod_revision <= n->state.identity->revision_ages[i].aged_revision;
 }
@@ -345,7 +349,7 @@ void revocations_tick(struct node *n)
         if (is_deletable(n, v)) {
             txn_require_mod_revision(&t, kv_key(v), v->mod_revision);
             txn_delete(&t, kv_key(v), SPAN_NONE);
-        } else if (expiry_of(n, v) > loop_wall_ms(n->loop) && is_signed_out(n, v)) {
+        } else if (is_signed_out(n, v)) {
             end_session(n, &t, v);
         }
     }

@@ -40,9 +40,12 @@ static bool adopt_key(void *context, struct span key, const struct kv_version *v
     if (!span_starts(key, keys_prefix(KEYS_MESH_REVOKED)))
         return false;
     struct span serial = span_from(key, keys_prefix(KEYS_MESH_REVOKED).len);
-    if (number_read(kv_value(v), &until_ms) && until_ms / 1000 > now_s) {
-        if (!ca_is_revoked(a->authority, serial))
-            a->added += ca_revoke_serial(a->authority, serial, now_s, true);
+    if (ca_is_revoked(a->authority, serial))
+        return true;
+    /* The clock may be wrong, so it counts only if the CA's list is full. */
+    if (number_read(kv_value(v), &until_ms) &&
+        (until_ms / 1000 > now_s || a->authority->n_revoked < AUTHORITY_REVOKED_MAX)) {
+        a->added += ca_revoke_serial(a->authority, serial, now_s, true);
     } else if (a->expired.n_ops < TXN_MAX) {
         txn_require_mod_revision(&a->expired, key, v->mod_revision);
         txn_delete(&a->expired, key, SPAN_NONE);

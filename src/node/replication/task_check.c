@@ -41,6 +41,14 @@ void region_explain_share_prefix_error(struct region *r, struct span prefix, enu
                 &(struct key_search){ prefix, detail });
     if (e == ERR_REGION_LAST_COPY && prefix.len)
         EXPLAIN("the new list needs a region that has the keys: add the new regions first");
+    const struct region_rule *shared = table ? region_get_prefix_rule(table, prefix) : NULL;
+    if (e == ERR_REGION_HOME && shared)
+        EXPLAIN("the list must include the home region, %.*s. To leave it out, first run confman "
+                "region home %.*s REGION",
+                SPAN_ARG(region_get_prefix_home(r, shared)), SPAN_ARG(prefix));
+    if (e == ERR_REGION_ABSENT && prefix.len && !regions_removal_reason(r->n->machine.regions) &&
+        !(shared && region_group_find(table, shared->group)->regions))
+        EXPLAIN("this region is not in the list; run the command in one of the listed regions");
     if (e == ERR_LEVEL && prefix.len)
         EXPLAIN("a shared prefix can be changed once all regions have cluster version 12");
     for (size_t i = 0; e == ERR_REGION_INSIDE && table && i < table->n_rules; i++) {
@@ -217,8 +225,11 @@ static enum err check_home(struct region *r, const struct region_task *task, boo
     const struct region_rule *rule = region_get_prefix_rule(table, task->prefix);
     if (!rule || rule->kind != REGION_HOME)
         return ERR_REGION_RULE;
-    if (!region_in_group(table, task->region, rule->group))
+    if (!region_in_group(table, task->region, rule->group)) {
+        EXPLAIN("%.*s is not one of the regions that share %.*s", SPAN_ARG(task->region),
+                SPAN_ARG(rule->prefix));
         return ERR_REGION_ABSENT;
+    }
     struct region_home home = regions_get_home(r->n->machine.regions, rule);
     if (span_equal(home.region, task->region) && !home.handed.len)
         return ERR_REGION_THERE;

@@ -137,36 +137,53 @@ static bool may_write_resolved(struct node *n)
            place.may == REGION_WRITABLE;
 }
 
-/* True if a marker may stand for the resolution of `c`. Markers reach all regions, so they can
- * outlive a restored value that fewer regions stored. The conflict in a backup is then the only
- * copy of that value. */
-static bool resolution_is_replicated(struct node *n, const struct region_conflict *c)
+/* True if the key has replicated together with the marker ever since the marker was written. A
+ * region that has the marker then also has the write that resolved the conflict. */
+static bool replicates_with_marker(struct node *n, struct span key, struct span marker)
 {
-    const struct regions *regions = n->machine.regions;
-    if (c->space == REGION_USER || c->space == REGION_ROLE)
-        return true;
-    uint32_t id = region_get_key_placement(regions, c->key).group;
-    const struct region_group *group =
-        id ? region_group_find(regions_current_table(regions), id) : NULL;
-    if (!group)
+    const struct region_table *t = regions_current_table(n->machine.regions);
+    uint32_t group = region_get_key_placement(n->machine.regions, key).group;
+    if (!group || group != region_get_key_placement(n->machine.regions, marker).group)
         return false;
-    /* If a key of a smaller group is missing, all regions of that group may have been restored. */
-    return id == region_get_key_placement(regions, resolved_prefix(n)).group ||
-           (__builtin_popcount(group->regions) > 1 && kv_get(n->machine.kv, c->key, 0));
+    uint64_t marked = region_get_key_entry(n->machine.region, marker).hlc;
+    for (const struct region_rule *x = t->rules; x < t->rules + t->n_rules; x++)
+        if (span_starts(key, x->prefix) && x->since >= marked)
+            return false;
+    return true;
+}
+
+/* True if this region has the result of resolving `c`. Markers reach all regions, so they can
+ * outlive a restored value that fewer regions stored. The conflict in a backup is then the only
+ * copy of that value. `result` is the optional second field of the marker. */
+static bool has_resolution(struct node *n, const struct region_conflict *c, struct span marker,
+                           struct span result)
+{
+    uint64_t hlc;
+    if (c->space == REGION_USER || c->space == REGION_ROLE ||
+        replicates_with_marker(n, c->key, marker))
+        return true;
+    if (span_u64(&result, &hlc) && hlc == region_get_key_entry(n->machine.region, c->key).hlc)
+        return true;
+    const struct kv_version *now = kv_get(n->machine.kv, c->key, 0);
+    return now && !c->lost.deleted && now->type == c->type && span_equal(kv_value(now), c->value);
 }
 
 /* Marks a conflict as resolved. The marker's value is the timestamp of the winning write. A
  * conflict's ID identifies only the losing write, and if that write later loses to a different one,
- * the marker must not hide the new conflict. */
+ * the marker must not hide the new conflict. With `has_result`, the timestamp of the key's current write follows. */
 void region_replicate_conflict_resolution(struct node *n, struct span name,
-                                          const struct region_conflict *c)
+                                          const struct region_conflict *c, bool has_result)
 {
     struct txn t = { .arena = &n->turn };
     struct buf value;
-    if (!may_write_resolved(n) || !resolution_is_replicated(n, c))
+    bool is_key = c->space != REGION_USER && c->space != REGION_ROLE;
+    if (!may_write_resolved(n) ||
+        (is_key && !region_get_key_placement(n->machine.regions, c->key).group))
         return;
     buf_open(&value, &n->alloc);
     buf_u64(&value, c->won.hlc);
+    if (is_key && has_result)
+        buf_u64(&value, region_get_key_entry(n->machine.region, c->key).hlc);
     txn_put(&t, resolved_key(n, name), &value);
     /* Ignore errors. Without the marker, the conflict merely reappears if a backup is restored. */
     (void)!replica_propose_txn(n, &t);
@@ -182,7 +199,7 @@ static bool drop_if_resolved(struct node *n, const struct kv_version *v)
     struct region_conflict c;
     uint64_t winner;
     if (!span_u64(&in, &winner) || region_conflict_decode(kv_value(v), &n->turn, &c) != ERR_OK ||
-        c.won.hlc != winner || !resolution_is_replicated(n, &c))
+        c.won.hlc != winner || !has_resolution(n, &c, kv_key(note), in))
         return false;
     struct txn t = { .arena = &n->turn };
     txn_require_mod_revision(&t, kv_key(v), v->mod_revision);
@@ -226,13 +243,13 @@ static bool resolve_denylist_conflict(struct node *n, const struct kv_version *v
     if (!span_starts(kv_value(v), start) ||
         !region_is_denylist_key(span_from(kv_value(v), start.len)) ||
         region_conflict_decode(kv_value(v), &n->turn, &c) != ERR_OK || c.space != REGION_KEY ||
-        !region_is_denylist_key(c.key) || !replica_clock_is_trusted(n) ||
+        !region_is_denylist_key(c.key) ||
         region_get_key_placement(n->machine.regions, c.key).may != REGION_WRITABLE)
         return false;
     const struct kv_version *now = kv_get(n->machine.kv, c.key, 0);
     txn_require_unchanged(&t, n->machine.kv, c.key);
-    if (region_denylist_value_is_needed(c.value, now ? kv_value(now) : SPAN_NONE,
-                                        loop_wall_ms(n->loop)))
+    /* Restore an expired record too, because the clock may be ahead. */
+    if (region_denylist_value_is_needed(c.value, now ? kv_value(now) : SPAN_NONE, 0))
         t.ops[t.n_ops++] =
             (struct kv_op){ .type = KV_OP_PUT, .put = { .key = c.key, .value = c.value } };
     txn_delete(&t, kv_key(v), SPAN_NONE);

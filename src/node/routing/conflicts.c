@@ -219,12 +219,19 @@ static void run_discard(struct call_request *request)
     call_commit(request, &r);
 }
 
+static struct span remote_writer(const struct node *n, struct span key);
+
 static void on_discarded(struct call_request *request, const struct reply *reply)
 {
     const struct conflict *c = request->context;
     struct json_answer a;
     call_detach_request(request);
-    region_replicate_conflict_resolution(request->call->node, c->name, &c->of);
+    struct call *call = request->call;
+    /* A region that has restored a conflict tells the others to discard it. */
+    bool has_result = call->rest->regions->verb == REGIONS_DISCARD
+                          ? !call->from->relayed
+                          : !remote_writer(call->node, c->of.key).len;
+    region_replicate_conflict_resolution(call->node, c->name, &c->of, has_result);
     struct jsonw *w = json_response_begin(request->call, &a);
     jsonw_put_text(w, "key", c->of.key);
     jsonw_put_number(w, "revision", reply->revision);

@@ -15,7 +15,8 @@ struct survey {
      * unless the region answered with 200. */
     struct span names[REGIONS_MAX + 1], bodies[REGIONS_MAX + 1];
     bool silent[REGIONS_MAX + 1];
-    bool timed_out; /* some region may yet execute the request */
+    bool denied[REGIONS_MAX + 1]; /* the silent regions that have refused the caller */
+    bool timed_out;               /* some region may yet execute the request */
     size_t n, asked;
     struct span result, answerer; /* the first response about a single conflict, and its region */
 };
@@ -147,6 +148,7 @@ static void respond_with_list(struct call *call, struct survey *s)
     if (next)
         jsonw_put_text(w, "next_page_token", next->id);
     write_regions(w, "unreachable", s, s->silent);
+    write_regions(w, "denied", s, s->denied);
     for (size_t i = 0; i < s->n; i++)
         json_decref(cursors[i].page);
     json_response_send(call, &a);
@@ -173,6 +175,7 @@ static void respond_with_result(struct call *call, const struct survey *s)
     copy_fields(call, w, result);
     json_decref(result);
     write_regions(w, "unreachable", s, s->silent);
+    write_regions(w, "denied", s, s->denied);
     call->regional->answerer = s->answerer;
     json_response_send(call, &a);
 }
@@ -226,6 +229,7 @@ static void on_response(struct regional *x)
     }
     s->timed_out |= x->err == ERR_HOME_SILENT;
     s->silent[s->asked - 1] = status != 200 && status != 404;
+    s->denied[s->asked - 1] = status == 401 || status == 403;
     if (status == 200)
         s->bodies[s->asked - 1] = x->answer->body;
     if (status == 200 && searching) {

@@ -114,13 +114,23 @@ enum err jwt_claims_read(struct span text, struct arena *arena, struct jwt_claim
     return ok ? ERR_OK : ERR_BAD_REQUEST;
 }
 
-int64_t jwt_expires_s(struct span text)
+static int64_t time_claim(struct span text, const char *name)
 {
     int64_t out = 0;
     json_t *claims = read_object(text);
-    bool ok = claims && take_number(claims, "exp", &out);
+    bool ok = claims && take_number(claims, name, &out);
     json_decref(claims);
     return ok ? out : 0;
+}
+
+int64_t jwt_expires_s(struct span text)
+{
+    return time_claim(text, "exp");
+}
+
+int64_t jwt_issued_s(struct span text)
+{
+    return time_claim(text, "iat");
 }
 
 static void write_object(struct buf *json, struct buf *out)
