@@ -34,8 +34,9 @@ HIDDEN = "not-for-you"      # the value of every foreign resource
 # What the leader writes by itself, and the keys of locks, whose leases expire after a minute.
 LEADER_KEYS = re.compile(r"confman/(services/|probes|mesh/)|.*\.\d+/[0-9a-f]+$")
 DNS_OWN, DNS_FOREIGN = dict(t="app-dns", a=7), dict(t="hid-dns", a=8)
-REST_READS = [one for one in ROWS if one.protocol == "rest" and not routes.writes(one)
-              and one.route != "SAY" and "consistency" not in one.path]
+HAS_LEVELS = Selection(rest="(?!SAY).*", grpc=".*", flagd=".*", etcd="/watch /maintenance/snapshot")
+LEVEL_READS = [one for one in ROWS
+               if one in HAS_LEVELS and not routes.writes(one) and "consistency" not in one.path]
 
 # Rows that are known to fail, by test. A row that passes fails the test until it is removed here.
 KNOWN_GAPS: dict = {}
@@ -454,13 +455,13 @@ class Routes(unittest.TestCase):
                         str(answer))
         self.report("no quorum")
         strict = [(one, dict(words, consistency=level)) for one, words in prepared
-                  for level in ("linearizable", "home") if one in REST_READS]
+                  for level in ("linearizable", "home") if one in LEVEL_READS]
         for one, answer in self.send_all(self.client, strict):
             self.expect(one, answer.verdict == UNAVAILABLE or answer.status == 400, str(answer))
         self.report("no quorum for a level")
 
     def test_a_consistency_level_changes_no_permission(self) -> None:
-        for one in REST_READS:
+        for one in LEVEL_READS:
             words = self.prepare(one)
             for user in "nobody", "none", "root":
                 before = self.client.request(one, user, words)

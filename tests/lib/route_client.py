@@ -103,8 +103,10 @@ class HttpCall:
 class GrpcCall:
     """As HttpCall. The server ends an xDS stream whose client has no more to send."""
 
-    def __init__(self, channel, path, message, key):
+    def __init__(self, channel, path, message, key, consistency=""):
+        level = [("consistency", consistency)] if consistency else []
         options = dict(timeout=SECONDS, metadata=[("x-confman-environment", "prod"),
+                                                  *level,
                                                   *([("token", key)] if key else [])])
         self.requests = queue.Queue()
         if path.startswith(routes.ADS):
@@ -160,7 +162,8 @@ class Client:
             message = etcd_message(one.path, substitute(one.body, words))
         else:
             message = one.body(words["t"]) if callable(one.body) else one.body
-        return GrpcCall(self.channel, one.path, message, self.keys.get(user))
+        return GrpcCall(self.channel, one.path, message, self.keys.get(user),
+                        words.get("consistency", ""))
 
     def request(self, one, user, words):
         call = self.send(one, user, words)

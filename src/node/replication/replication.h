@@ -248,6 +248,7 @@ void region_cancel_unreplicated_query(struct node *n,
 
 /* Writes a replicated marker that says that the conflict stored under the key `name` is resolved.
  * If this region is later restored from a backup that still has the conflict, the marker causes it
- * to be deleted again. `has_result` is false if another region may have restored the value, so that the key may still be unchanged here. */
+ * to be deleted again. `has_result` is false if another region may have restored the value, so
+ * that the key may still be unchanged here. */
 void region_replicate_conflict_resolution(struct node *n, struct span name,
                                           const struct region_conflict *c, bool has_result);

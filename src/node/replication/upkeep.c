@@ -170,7 +170,8 @@ static bool has_resolution(struct node *n, const struct region_conflict *c, stru
 
 /* Marks a conflict as resolved. The marker's value is the timestamp of the winning write. A
  * conflict's ID identifies only the losing write, and if that write later loses to a different one,
- * the marker must not hide the new conflict. With `has_result`, the timestamp of the key's current write follows. */
+ * the marker must not hide the new conflict. With `has_result`, the timestamp of the key's current
+ * write follows. */
 void region_replicate_conflict_resolution(struct node *n, struct span name,
                                           const struct region_conflict *c, bool has_result)
 {
