@@ -114,6 +114,7 @@ def resolve_all(member, words):
 @confman_only
 @pytest.mark.check
 class Routes(unittest.TestCase):
+    client: Client
     numbers = itertools.count(100)
 
     @classmethod
