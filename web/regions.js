@@ -507,8 +507,10 @@ const conflictCard = (view, names, page, read) => {
             "None. When two regions write a key at the same time, the replaced value is kept here.",
           ),
         );
-  const why = page.denied?.length ? "No access to" : "No answer from";
-  const missing = `${why} ${page.unreachable.join(", ")}: the list may be incomplete.`;
+  const reasons = page.unreachable.map((/** @type {string} */ x) =>
+    page.denied?.includes(x) ? `No access to ${x}.` : `No answer from ${x}.`,
+  );
+  const missing = `${reasons.join(" ")} The list may be incomplete.`;
   return card(
     "Conflicts",
     page.unreachable.length ? h("div", {}, padded(banner("warn", missing)), list) : list,

@@ -55,6 +55,15 @@ module.exports = {
     await close(page);
   },
 
+  async regions_say_why_conflicts_are_missing() {
+    const page = await open("#/overview", {}, BASE);
+    const json = { items: [], unreachable: ["eu", "ap"], denied: ["eu"] };
+    await page.route(/\/v1\/conflicts/, (route) => route.fulfill({ json }));
+    await page.visit("#/regions");
+    await page.see("No access to eu. No answer from ap.");
+    await close(page);
+  },
+
   async regions_list_what_only_one_region_has() {
     const page = await open("#/overview", {}, BASE);
     await page.route("**/v1/regions/us:what-if-lost*", async (route) => {
