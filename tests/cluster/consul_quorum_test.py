@@ -23,7 +23,7 @@ class QuorumTest(unittest.TestCase):
             member.consul_port = free_port()
             member.args = ["--listen-consul", "127.0.0.1:%d" % member.consul_port,
                            "--consul-config-prefix", "configs"]
-        with cluster, ThreadPoolExecutor(16) as pool:
+        with cluster, ThreadPoolExecutor(20) as pool:
             alone = cluster.followers()[0]
 
             def ask(path, method="GET", body=None):
@@ -34,7 +34,13 @@ class QuorumTest(unittest.TestCase):
             session = ask("session/create", "PUT").json["ID"]
             blocking = "kv/a?index=%d" % ask("kv/a").json[0]["ModifyIndex"]
             self.assertEqual(ask(blocking + "&wait=10ms").status, 200)
-            waiting = pool.submit(ask, blocking + "&wait=3s")
+            calls = alone.metrics()["confman_calls"]
+            waits = [blocking + "&wait=3s"] + [
+                "%s?consistent&wait=%s&index=%s" % (path, wait, ask(path).headers["x-consul-index"])
+                for path, wait in (("health/service/idle", "3s"), ("health/service/late", "1m"),
+                                   ("catalog/services", "1m"))]
+            waiting = {path: pool.submit(ask, path) for path in waits}
+            wait_until(lambda: alone.metrics()["confman_calls"] >= calls + len(waits), 30, "waits")
             for path in ("catalog/services?leader", blocking + "&wait=10ms&max_stale=1ns"):
                 self.assertEqual(ask(path).status, 200, path)
             ask("kv/a")
@@ -47,9 +53,13 @@ class QuorumTest(unittest.TestCase):
                                    "catalog/services?leader", "catalog/services?max_stale=1ns",
                                    blocking + "&wait=10ms", "session/info/" + session)}
             strict["renew"] = pool.submit(ask, "session/renew/" + session, "PUT")
-            strict["waiting"] = waiting
-            for path, answer in strict.items():
+            txn = b'[{"KV": {"Verb": "%s", "Key": "a"}}]'
+            strict["get"] = pool.submit(ask, "txn", "PUT", txn % b"get")
+            strict["cas"] = pool.submit(ask, "txn?stale", "PUT", txn % b"cas")
+            self.assertEqual(ask("agent/service/register", "PUT", b'{"Name": "late"}').status, 200)
+            for path, answer in (strict | waiting).items():
                 self.assertEqual(answer.result().status, 500, path)
+            self.assertEqual(ask("txn?stale", "PUT", txn % b"get").status, 200)
             for path in ("kv/a?stale", blocking + "&stale&wait=10ms", "session/list?stale",
                          "kv/a?max_stale=1h", "catalog/services?max_stale=1h",
                          "catalog/services", "health/service/consul", "event/list"):

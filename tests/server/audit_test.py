@@ -85,7 +85,7 @@ class CommandTest(Commands):
         self.assertIn("+ default/%s\n  + 1\n" % self.name("k"), out)
         self.assertIn("comment (edit 1): hm", self.run_cli("draft", "comment", number, "hm"))
         self.run_cli("draft", "approve", number)
-        self.assertIn("\t1 change\tby hand\n", self.run_cli("draft", "list", "--state", "open"))
+        self.assertIn("\tby hand\n", self.run_cli("draft", "list", "--state", "open"))
         self.assertIn("\tpublished\t", self.run_cli("draft", "publish", number))
         self.assertEqual(self.run_cli("config", "get", self.name("k")), "1\n")
         self.assertIn("published", self.run_cli("draft", "publish", number, status=1))

@@ -59,6 +59,14 @@ class AuditTest(DiscoveryTest):
                          [(write[0], "ann", "permission_denied") for write in WRITES + more])
         self.assertEqual(lines[0]["asked"], ["confman/kv/a"])
 
+    def test_a_refused_session_leaves_no_lease(self):
+        session = self.must("PUT", "session/create")["ID"]
+        self.must("PUT", "/v1/quotas/prefix/confman/session/", {"max_keys": 1})
+        self.assertNotEqual(self.call("PUT", "session/create")[0], 200)
+        wait_until(lambda: len(self.must("POST", "/v3/lease/leases", {})["leases"]) == 1, SECONDS,
+                   "the lease is revoked")
+        self.assertEqual([s["ID"] for s in self.must("GET", "session/list")], [session])
+
     def test_writes_that_fail_validation_have_a_line(self):
         self.must("PUT", "/v1/schemas/port", {"type": "integer"})
         self.assertEqual(self.call("PUT", "/v1/config/port", {"value": "x"})[0], 422)

@@ -85,6 +85,18 @@ class SimpleTokens(StreamTest):
         with self.assertRaisesRegex(grpc.RpcError, "invalid auth token"):
             next(responses)
 
+    def test_an_observer_learns_that_its_token_is_invalid(self) -> None:
+        self.enable_auth()
+        self.must("POST", "/v3/election/campaign", {"name": b64("job")})
+        token = self.login("root")
+        channel = self.enterContext(grpc.insecure_channel(self.node.endpoint))
+        leaders: Iterator[bytes] = channel.unary_stream("/v3electionpb.Election/Observe")(
+            b"\n\x03job", metadata=[("token", token)], timeout=20)
+        next(leaders)
+        self.must("POST", "/v1/logout", {}, token)
+        with self.assertRaisesRegex(grpc.RpcError, "invalid auth token"):
+            next(leaders)
+
     def test_a_lock_wait_needs_write_permission(self) -> None:
         self.enable_auth()
         token, lock = self.add_reader("ann"), {"name": b64("job")}

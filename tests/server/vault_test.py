@@ -635,8 +635,9 @@ class AuditTest(unittest.TestCase):
 
         client.auth.userpass.login("ann", "pw")
         client.token = client.auth.token.create(policies=["default"])["auth"]["client_token"]
-        for path in ("transit/export/encryption-key/t", "transit/backup/t"):
+        for path in ("secret/subkeys/a", "transit/export/encryption-key/t", "transit/backup/t"):
             self.assertRaises(hvac.exceptions.Forbidden, client.read, path)
         wait_until(lambda: "transit_backup" in told(), 10, "the denial is in the log")
+        self.assertEqual(told()["secret_read"]["result"], "permission_denied")
         for line in (told()["transit_export"], told()["transit_backup"]):
             self.assertEqual((line["key"], line["result"]), ("t", "permission_denied"))

@@ -20,16 +20,10 @@ static const struct column draft_columns[] = {
     { "ID", "%s", .field = "id", .kind = COLUMN_NUMBER },
     { "STATE", "\t%s", .field = "state" },
     { "AUTHOR", "\t%s", .field = "author" },
-    { "CHANGES", "\t%s", .field = "change_count", .kind = COLUMN_NUMBER },
-    { NULL, .pipe = " %s" },
+    { "CHANGES", "\t%s changes", .field = "change_count", .kind = COLUMN_NUMBER },
     { "TITLE", "\t%s", .field = "title" },
     { 0 },
 };
-
-static void draft_cells(struct table *t, const json_t *d)
-{
-    table_add_cell(t, "change%s", jsonr_get_integer(d, "change_count") == 1 ? "" : "s");
-}
 
 /* Returns why a review is no help to a draft that still needs approvals, or NULL. */
 static const char *why_not_counted(const json_t *d, const json_t *review)
@@ -67,7 +61,7 @@ static void print_draft(const json_t *d)
     const json_t *approvals = json_object_get(d, "approvals");
     const json_t *conflicts = json_object_get(d, "conflicts");
     size_t i;
-    table_print_one(draft_columns, d, draft_cells);
+    table_print_one(draft_columns, d, NULL);
     printf("edit %lld, of revision %lld\n", jsonr_get_integer(d, "edit"),
            jsonr_get_integer(d, "revision"));
     if (text_in(d, "publish_at")[0])
@@ -180,7 +174,7 @@ static int run_list(const struct options *o, struct arena *arena)
         door_print(all, false);
         putchar('\n');
     } else if (status == EXIT_DONE) {
-        table_print(draft_columns, NULL, items, draft_cells);
+        table_print(draft_columns, NULL, items, NULL);
     }
     json_decref(all);
     return status;

@@ -520,13 +520,21 @@ static void on_read_index(struct call *call, enum err e)
         call_refuse(request, e);
 }
 
+/* Makes a strict request wait for a new read index. One with a maximum staleness may become
+ * strict. */
+static void expire_read_index(struct call_request *request)
+{
+    if (request->consistency == CALL_STRICT || request->call->bounded)
+        request->call->current = false;
+}
+
 static void on_timer(void *context)
 {
     struct call_request *request = context;
     request->barrier_skipped |= request->stage == CALL_AT_BARRIER;
     if (request->stage == CALL_WAITING) {
         request->timed_out = true;
-        request->call->current &= request->consistency != CALL_STRICT;
+        expire_read_index(request);
     }
     advance(request);
 }
@@ -547,6 +555,10 @@ void call_suspend(struct call_request *request, int64_t timeout_ms)
 
 void call_resume(struct call_request *request)
 {
+    /* A request that a committed change wakes is still linearizable. Without a leader, something
+     * else has woken it. */
+    if (request->stage == CALL_WAITING && !replica_leader_id(request->call->node))
+        expire_read_index(request);
     if (request->stage == CALL_RUNNING || request->stage == CALL_WAITING)
         advance(request);
 }

@@ -408,8 +408,23 @@ static void refused(struct call_request *request, enum err e)
     consul_respond(q->owner, &a);
 }
 
+/* Revokes the lease of a session whose creation has failed. The client has no ID to destroy it. */
+static void revoke_unused_lease(const struct consul_query *q)
+{
+    struct node *n = q->owner->node;
+    if (q->call.op != CONSUL_SESSION_CREATE || !q->session.lease || n->state.stopping)
+        return;
+    struct request r = { .type = REQUEST_LEASE_REVOKE,
+                         .author = SPAN("session"),
+                         .auth_revision = REQUEST_BY_NODE,
+                         .lease = { .id = q->session.lease } };
+    (void)!replica_propose(n, &r, NULL, 0);
+    node_request_loop_iteration(n);
+}
+
 static void gone(struct call_request *request)
 {
+    revoke_unused_lease(request->context);
     consul_stop_waiting(request->context);
 }
 

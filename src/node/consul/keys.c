@@ -381,6 +381,7 @@ static void session_written(struct consul_query *q, const struct reply *reply)
     struct http_answer a;
     struct buf b;
     (void)reply;
+    q->session.lease = 0; /* see revoke_unused_lease */
     buf_open(&b, &q->owner->node->alloc);
     buf_text(&b, "{\"ID\":\"");
     buf_span(&b, q->session.id);
@@ -634,6 +635,8 @@ static void describe_ops(struct consul_query *q)
     }
     q->request.resources = all;
     q->request.n_resources = q->call.n_ops;
+    if (!q->request.writes && q->call.consistency == CONSUL_STALE)
+        q->request.consistency = CALL_LOCAL;
 }
 
 void consul_keys_set_acl_resources(struct consul_query *q)

@@ -93,6 +93,9 @@ void consul_suspend_blocking_query(struct consul_query *q, enum consul_topic_kin
     q->prev = t->last;
     *(t->last ? &t->last->next : &t->first) = q;
     t->last = q;
+    /* The catalog also changes without a commit, so waking up proves nothing about the quorum. */
+    if (q->call.kind != CONSUL_KEYS && q->request.consistency == CALL_STRICT)
+        call->current = false;
     call_suspend(&q->request, wait_ms > 0 ? wait_ms : 1);
 }
 

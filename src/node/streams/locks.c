@@ -581,7 +581,8 @@ void locks_reauthorize(struct node *n)
             continue;
         prefix_range(buf_all(&l->name), &n->apply, &all.range);
         struct span user = stream_get_user(l->call, &l->user);
-        l->denied = authorize_user_kv_request(n, user, &all);
+        bool revoked = l->user.len && !user.len;
+        l->denied = revoked ? ERR_AUTH_TOKEN : authorize_user_kv_request(n, user, &all);
         if (l->denied == ERR_OK && l->step == STEP_WAIT)
             l->denied =
                 authorize_user_for_resource(n, user, call_key_resource(CALL_PUT, buf_all(&l->key)));

@@ -572,7 +572,7 @@ static void end_denied(struct watch_stream *s, struct watcher *w, enum err e)
     n->metrics.watch_denied++;
     remove_watcher(s, w);
     if (call_flagd(s->call)) {
-        call_end(s->call, e);
+        call_end(s->call, e == ERR_USER_EMPTY && s->user.len ? ERR_AUTH_TOKEN : e);
         return;
     }
     if (!s->etcd) {

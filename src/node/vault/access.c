@@ -127,7 +127,8 @@ void vault_set_caller(struct vault_work *w, const struct bearer_token *t)
 static bool deny(struct vault_work *w, enum err e)
 {
     if (w->route && w->request.method == VAULT_GET &&
-        (w->route->op == VAULT_DATA || w->route->op == VAULT_KV1)) {
+        (w->route->op == VAULT_DATA || w->route->op == VAULT_KV1 ||
+         w->route->op == VAULT_SUBKEYS)) {
         struct secret_ask *a = w->rest.secret = ARENA_NEW(w->arena, struct secret_ask);
         a->verb = SECRET_GET;
         a->name_space = span_text(w->mount.store);
