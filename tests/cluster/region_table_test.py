@@ -68,6 +68,10 @@ class Table(unittest.TestCase):
             eventually(lambda: not api.Range(stored, timeout=PATIENCE).kvs)
         eventually(lambda: prefix(ap, "typo/")["writable"])
         ap.cli("put", "typo/b", "2")
+        replace = "region share typo/ replicated us eu --force".split()
+        for command in replace, [*replace, "--dry-run"]:
+            self.assertIn("ap would delete its copy before eu has one", us.cli(*command, status=1))
+        us.cli("region", "share", "typo/", "replicated", "us", "ap", "eu")
         self.assertIn("--force", us.cli("region", "share", "typo/", "home", "us", "eu", status=1))
         us.cli("region", "share", "typo/", "home", "us", "eu", "--force")
         eu.sees("typo/b", "2")

@@ -1,4 +1,5 @@
 /* Encodes, decodes and executes the log commands that drive cross-region replication. */
+#include "core/region/reshare.h"
 #include "core/region/typed.h"
 
 void region_command_encode(const struct region_command *c, struct buf *out)
@@ -99,6 +100,8 @@ static enum err apply_table_change(struct execution *x, const struct regions_con
         return ERR_REGION_PENDING; /* the region table changed after the proposal */
     if (c.kind == REGION_CHANGE_FOUND)
         c.prefix = REGION_OWN_RULE;
+    if (c.kind == REGION_CHANGE_RENEW) /* for a renewal, `force` hands over unfinished copies */
+        c.force = region_has_copy_recovery(x->s);
     enum err err = check_keys_of_prefix(x->s, &c);
     if (err)
         return err;
@@ -112,7 +115,7 @@ static enum err do_table(struct execution *x)
 {
     struct region_state *s = x->s;
     uint64_t epoch = state_table(s)->epoch, origin = s->table->origin;
-    uint64_t cut = state_table(s)->cut;
+    uint64_t cut = state_table(s)->cut, confirmed = region_last_confirmed_cut(s);
     struct era_carry eras = failover_epoch_save_for_rule_change(s, x->arena);
     record_cluster_identity(x);
     struct before_table before = {
@@ -128,6 +131,7 @@ static enum err do_table(struct execution *x)
         writer_id_on_region_table_change(s,
                                          s->recovery_rules ? before : (struct before_table){ 0 });
     if (cut != state_table(s)->cut) {
+        region_detect_forgotten_rule_change(s, confirmed, x->now_ms);
         region_move_crdt_parts_to_new_group(s);
         failover_epoch_restore_saved(s, eras, x->now_ms);
     }

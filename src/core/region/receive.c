@@ -115,7 +115,8 @@ static void receive_entry(struct region_state *s, uint32_t group, const struct e
     if (order > 0) {
         region_entry_store(s, group, op);
         if (entry_is_valid(&here) ? !had_seen(s, group, op, r, &here)
-                                  : region_key_was_local_before_sharing(s, &here))
+                                  : region_key_was_local_before_sharing(s, &here) ||
+                                        region_copy_is_outdated(s, op, &here))
             conflict_add(s, group, &here, op, NULL);
         else
             keyring_retain_destroyed_versions(s, &here, op);

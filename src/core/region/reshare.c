@@ -4,7 +4,8 @@
  *  2. Once all its regions have the same writes, a second table replaces the rule. The new rule's
  *     `since` is a timestamp above all those writes, which makes their entries stale: replication
  *     treats them like keys from before the prefix was shared.
- *  3. The rule's founder replicates its stale entries to the new group (reissue.c).
+ *  3. The rule's founder replicates its stale entries to the new group (reissue.c). These copies
+ *     have the timestamp `since` + 1. If the founder is removed or loses data, its heir continues.
  *  4. Each region deletes the stale entries that are left: all of them if it is not in the group.
  *
  * Staleness follows from the table alone, so a region may skip versions of it. */
@@ -47,6 +48,53 @@ bool region_entry_synced_under_old_rule(const struct region_state *s, const stru
     const struct region_rule *rule =
         e->fate == FATE_UNSTAMPED && e->hlc ? region_entry_find_prefix_rule(s, e) : NULL;
     return rule && e->hlc <= rule->since && !region_key_was_local_before_sharing(s, e);
+}
+
+/* ---- failures during the copy ---- */
+
+bool region_entry_is_copy(const struct region_state *s, const struct entry *e)
+{
+    const struct region_rule *rule = region_entry_find_prefix_rule(s, e);
+    return region_has_copy_recovery(s) && rule && rule->previous_group && e->hlc == rule->since + 1;
+}
+
+bool region_copy_is_outdated(const struct region_state *s, const struct entry *copy,
+                             const struct entry *here)
+{
+    return region_entry_synced_under_old_rule(s, here) && region_entry_is_copy(s, copy) &&
+           copy->time_ms < here->time_ms;
+}
+
+uint64_t region_last_confirmed_cut(const struct region_state *s)
+{
+    const struct region_table *next = regions_proposed_table(s->table);
+    if (!region_self_is_in_group(s, AUTH_GROUP))
+        return UINT64_MAX;
+    return (next ? next : state_table(s))->cut;
+}
+
+/* Every region confirms a rule change, so a region that does not remember one has a reverted disk.
+ * It must stop writing now, or it could copy its outdated keys before the fork is noticed. */
+void region_detect_forgotten_rule_change(struct region_state *s, uint64_t confirmed, int64_t now_ms)
+{
+    const struct region_table *t = state_table(s);
+    for (const struct region_rule *rule = t->rules; rule < t->rules + t->n_rules; rule++)
+        if (region_has_copy_recovery(s) && !s->table->renewing && rule->previous_group &&
+            rule->since > confirmed && region_self_is_in_group(s, rule->group))
+            region_table_freeze_writes(s->table, REGION_END_FORKED, now_ms);
+}
+
+/* True if this region was restored or reverted, and the rule's founder has not failed since. A key
+ * that the founder did not copy was then deleted after our backup was taken. */
+static bool founder_has_newer_keys(const struct region_state *s, const struct region_rule *rule)
+{
+    const struct region_table *t = state_table(s);
+    if (!region_has_copy_recovery(s) || !region_in_group(t, rule->founder, rule->group))
+        return false;
+    for (size_t i = t->n_ended; i-- > 0 && !span_equal(t->ended[i].name, rule->founder);)
+        if (span_equal(t->ended[i].name, regions_local_name(s->table)))
+            return t->ended[i].why == REGION_END_RESTORED || t->ended[i].why == REGION_END_FORKED;
+    return false;
 }
 
 /* ---- keys of a backup that predates the sharing of their prefix ---- */
@@ -186,7 +234,8 @@ void prefix_rule_delete_leftover_key(struct region_state *s, uint8_t space, stru
     region_entry_store(s, rule->group, &none);
     if (outdated && region_key_was_local_before_sharing(s, &here))
         return;
-    if (listed || !region_entry_synced_under_old_rule(s, &here))
+    if ((listed && !founder_has_newer_keys(s, rule)) ||
+        !region_entry_synced_under_old_rule(s, &here))
         conflict_add(s, rule->group, &here, &none, NULL);
     s->counts.repaired += stray && listed && !region_is_catching_up(s, rule->group);
 }

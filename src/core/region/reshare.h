@@ -12,6 +12,23 @@ bool region_key_was_local_before_sharing(const struct region_state *s, const str
  * never be sent to other regions, and never be removed here. */
 bool region_entry_is_orphaned(const struct region_state *s, const struct entry *e);
 
+/* True from cluster version 22, which handles the failure of a region while a prefix is copied. */
+static inline bool region_has_copy_recovery(const struct region_state *s)
+{
+    return s->denylist_rules;
+}
+/* True if `e` is not a client's write, but a copy that was made when its prefix's rule changed. */
+bool region_entry_is_copy(const struct region_state *s, const struct entry *e);
+/* True if `copy` was made from an older value than `here`, as happens if it comes from a backup. */
+bool region_copy_is_outdated(const struct region_state *s, const struct entry *copy,
+                             const struct entry *here);
+/* Returns the timestamp of the last rule change that this region has confirmed, or UINT64_MAX if
+ * the region is not in the table. */
+uint64_t region_last_confirmed_cut(const struct region_state *s);
+/* Call when a new table takes effect, with the earlier result of region_last_confirmed_cut. */
+void region_detect_forgotten_rule_change(struct region_state *s, uint64_t confirmed,
+                                         int64_t now_ms);
+
 struct region_sync;
 /* True if the local value of e's key was restored from a backup, and this region deleted or shared
  * the key after that backup was taken. Replacing such a value does not create a conflict. */

@@ -269,11 +269,24 @@ static enum err remove_regions(const struct regions *r, const struct region_chan
     return weight > was->n_regions ? ERR_OK : ERR_REGION_MINORITY;
 }
 
-static enum err renew(const struct regions *r, struct draft *d, int64_t now_ms)
+/* A restored or reverted region may have outdated keys, so it must not continue to copy a prefix if
+ * another region can. */
+static void hand_over_copies(const struct regions *r, struct draft *d)
+{
+    for (struct region_rule *rule = d->rules; rule < d->rules + d->table.n_rules; rule++)
+        if (region_must_send_initial_sync(r, rule) &&
+            region_in_group(&d->table, rule->heir, rule->group))
+            rule->founder = rule->heir;
+}
+
+static enum err renew(const struct regions *r, const struct region_change *c, struct draft *d,
+                      int64_t now_ms)
 {
     int at = region_find(&d->table, name_of(&r->self));
     if (!r->renewing || r->reissuing)
         return ERR_REGION_THERE;
+    if (c->force && r->renewing != REGION_END_RESTAMPED)
+        hand_over_copies(r, d);
     enum err err = end_origin(d, at, r->renewing);
     d->regions[at].origin = region_generate_writer_id(r, now_ms);
     return err;
@@ -526,7 +539,7 @@ static enum err build_draft(struct regions *r, const struct region_change *c, st
     case REGION_CHANGE_REJOIN:
         return rejoin(r, d);
     case REGION_CHANGE_RENEW:
-        return renew(r, d, around->now_ms);
+        return renew(r, c, d, around->now_ms);
     case REGION_CHANGE_RECOUNT:
         return reopen_ended_origins(r, d, around);
     case REGION_CHANGE_EXPEL:

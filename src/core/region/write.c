@@ -1,10 +1,13 @@
 /* Turns this region's writes into replication records. */
+#include "core/region/reshare.h"
 #include "core/region/typed.h"
 
 uint64_t region_next_hlc(const struct region_state *s)
 {
     uint64_t clock = region_hlc(s->clock_ms);
-    uint64_t last = s->last_hlc > state_table(s)->cut ? s->last_hlc : state_table(s)->cut;
+    uint64_t cut = state_table(s)->cut;
+    cut += cut && region_has_copy_recovery(s); /* reserved: see region_entry_is_copy */
+    uint64_t last = s->last_hlc > cut ? s->last_hlc : cut;
     return clock > last ? clock : last + 1;
 }
 
@@ -230,7 +233,9 @@ void region_rereplicate_entry(struct region_state *s, uint8_t space, struct span
         return;
     }
     if (founds && e.fate == FATE_UNSTAMPED)
-        e.hlc = first_timestamp(rule, e.time_ms, now_ms);
+        e.hlc = region_has_copy_recovery(s) && rule->previous_group
+                    ? rule->since + 1
+                    : first_timestamp(rule, e.time_ms, now_ms);
     else if (!r->reissuing || e.fate != FATE_REISSUE ||
              (r->renewing == REGION_END_RESTAMPED && !restamp_entry(s, group, &e, hlc, now_ms)))
         return;

@@ -490,6 +490,10 @@ enum err region_check_repair_completed(struct region *r, struct span only,
                                        const struct region_result *result, char *detail);
 /* Explains that a region is silent, and what to do. The text begins with `lead`. */
 void region_explain_unreachable(struct region *r, const char *lead, struct span name, char *detail);
+/* True if the change `c` both adds regions to a prefix's list and takes others off. Those would
+ * delete their copies before the new ones exist. The explanation is written to `detail`. */
+bool region_explain_if_change_replaces_region(struct region *r, const struct region_change *c,
+                                              char *detail);
 /* True if the change `c` to the list of regions that store a prefix needs --force, because it drops
  * a region that stored the prefix and has been removed from the federation. The explanation is
  * written to `detail`. */

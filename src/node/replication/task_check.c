@@ -113,6 +113,29 @@ bool region_explain_if_change_needs_force(struct region *r, const struct region_
     return false;
 }
 
+bool region_explain_if_change_replaces_region(struct region *r, const struct region_change *c,
+                                              char *detail)
+{
+    const struct region_table *table = region_active_table(r);
+    if (!table || !table->upgraded || c->kind != REGION_CHANGE_RULE)
+        return false;
+    const struct region_rule *rule = region_get_prefix_rule(table, c->prefix);
+    uint32_t listed = rule ? region_group_find(table, rule->group)->regions : 0, named = 0;
+    for (size_t i = 0; i < c->n_names; i++) {
+        int at = region_find(table, c->names[i]);
+        if (at < 0)
+            return false;
+        named |= UINT32_C(1) << at;
+    }
+    if (!(listed & ~named) || !(named & ~listed))
+        return false;
+    EXPLAIN("%.*s would delete its copy before %.*s has one: add the new regions first, then take "
+            "the old ones off the list with --force",
+            SPAN_ARG(table->regions[__builtin_ctz(listed & ~named)].name),
+            SPAN_ARG(table->regions[__builtin_ctz(named & ~listed)].name));
+    return true;
+}
+
 void region_explain_unreachable(struct region *r, const char *lead, struct span name, char *detail)
 {
     const struct remote *via = region_find_relay_to_target(r, name, 0);
@@ -193,6 +216,8 @@ static enum err check_rule(struct region *r, const struct region_change *c, bool
 {
     if (region_explain_if_change_needs_force(r, c, detail))
         return ERR_REGION_INSIDE;
+    if (region_explain_if_change_replaces_region(r, c, detail))
+        return ERR_REGION_LAST_COPY;
     enum err e = here ? check_all_reachable(r, c, detail) : ERR_OK;
     if (e != ERR_OK)
         return e;

@@ -332,6 +332,8 @@ static bool refuse_change(struct region *r, struct region_task_run *t)
         task_end(t, ERR_LEVEL);
     } else if (region_explain_if_change_needs_force(r, c, t->detail)) {
         task_end(t, ERR_REGION_INSIDE);
+    } else if (region_explain_if_change_replaces_region(r, c, t->detail)) {
+        task_end(t, ERR_REGION_LAST_COPY);
     }
     return !t->step || (removes && task_refuse_last_copy(r, t, c->name));
 }

@@ -235,6 +235,115 @@ static void founder_lost_in_a_list_change(void)
     check_copies();
 }
 
+static bool has_newer(int i)
+{
+    return has(i, 0) && span_is(kv_value(kv_get(world.sites[i].machine.kv, m_key(0), 0)), "newer");
+}
+
+static void overwrite_and_delete(int i)
+{
+    struct kv_put put = { .key = m_key(0), .value = SPAN("newer") };
+    HOLDS(!site_request(i, (struct request){ .type = REQUEST_PUT, .put = put }).err);
+    delete_key(i, 1);
+}
+
+/* A adds C to the list, but its copies do not arrive. */
+static void begin_stalled_copy(const char *prefix, uint8_t kind)
+{
+    settle();
+    world.links[A][B].slow = world.links[A][C].slow = true;
+    HOLDS(!relist(A, prefix, kind, "abc", true));
+    UNTIL(table(B)->cut && table(C)->cut);
+    run(500);
+}
+
+static void check_nothing_reverted(void)
+{
+    check_copies();
+    for (int i = A; i <= C; i++)
+        HOLDS((has_newer(i) || !holds(i, "m/")) && !conflicts(i));
+}
+
+static void set_back_in_a_copy(int victim, bool restore, const char *prefix, uint8_t kind)
+{
+    begin(3, "ab");
+    settle();
+    site_backup(victim);
+    int other = victim == A ? B : A;
+    overwrite_and_delete(other);
+    HOLDS(!put_next(other));
+    count(other);
+    begin_stalled_copy(prefix, kind);
+    site_set_back(victim, restore);
+    check_nothing_reverted();
+}
+
+static void founder_restored_in_a_copy(void)
+{
+    set_back_in_a_copy(A, true, "m/", REGION_REPLICATED);
+}
+
+static void founder_reverted_in_a_copy(void)
+{
+    set_back_in_a_copy(A, false, "m/", REGION_REPLICATED);
+}
+
+static void home_restored_in_a_copy(void)
+{
+    set_back_in_a_copy(A, true, "m/", REGION_HOME);
+    HOLDS(!put_next(B) && put_next(A) == ERR_REGION_ELSEWHERE);
+}
+
+static void founder_restored_in_a_copy_of_counters(void)
+{
+    set_back_in_a_copy(A, true, "n/", REGION_REPLICATED);
+}
+
+static void heir_reverted_in_a_copy(void)
+{
+    set_back_in_a_copy(B, false, "m/", REGION_REPLICATED);
+}
+
+static void unsent_copies_are_no_conflicts(void)
+{
+    begin(3, "ab");
+    begin_stalled_copy("m/", REGION_REPLICATED);
+    isolate(A);
+    HOLDS(!change(B, (struct region_change){ .kind = REGION_CHANGE_EXPEL, .name = site_name(A) }));
+    UNTIL(has(C, 2));
+    overwrite_and_delete(B);
+    run(5000);
+    check_nothing_reverted();
+    HOLDS(holds(A, "m/"));
+}
+
+static void old_region_keeps_its_keys_during_a_copy(void)
+{
+    begin(3, "ab");
+    begin_stalled_copy("m/", REGION_REPLICATED);
+    world.links[A][B].slow = false;
+    world.links[B][C].slow = true;
+    HOLDS(!relist(A, "m/", REGION_REPLICATED, "ac", true));
+    run(5000);
+    HOLDS(has(B, 0) && !has(C, 0));
+    check_copies();
+}
+
+/* The founder A and its heir C are both restored. Only B has the newer value. */
+static void outdated_copy_leaves_a_conflict(void)
+{
+    begin(3, "abc");
+    settle();
+    site_backup(A);
+    site_backup(C);
+    overwrite_and_delete(B);
+    begin_stalled_copy("m/", REGION_REPLICATED);
+    site_set_back(A, true);
+    site_set_back(C, true);
+    finish();
+    HOLDS(has_newer(B) || is_conflict(B, 0));
+}
+
 static bool awaits_copy(int i)
 {
     return region_key_awaits_initial_sync(world.sites[i].machine.region, m_key(0));
@@ -421,7 +530,16 @@ const struct directed directed_table[] = { CASE(list_changes),
                                            CASE(list_change_withdrawn),
                                            CASE(set_back_before_a_list_change),
                                            CASE(restored_to_before_a_list_change),
+                                           CASE(founder_restored_in_a_copy),
+                                           CASE(founder_reverted_in_a_copy),
+                                           CASE(home_restored_in_a_copy),
+                                           CASE(founder_restored_in_a_copy_of_counters),
+                                           CASE(heir_reverted_in_a_copy),
+                                           CASE(unsent_copies_are_no_conflicts),
+                                           CASE(outdated_copy_leaves_a_conflict),
+                                           CASE(old_region_keeps_its_keys_during_a_copy),
                                            CASE(last_copy),
+
                                            CASE(replaced_region_gets_its_lists),
                                            CASE(authentication_of_peers_is_remembered),
                                            { NULL, NULL } };
