@@ -81,8 +81,8 @@ static bool is_bookkeeping(const struct region_state *s, struct span key)
 static bool takes_effect(const struct region_state *s, uint32_t group, const struct entry *lost,
                          const struct entry *won)
 {
-    if (region_entry_is_copy(s, lost) && won->there && won->hlc > lost->hlc)
-        return true; /* the write that was copied came before `won` */
+    if (region_copy_is_redundant(s, lost, won))
+        return true;
     if (!regions_are_all_upgraded(s->table) || lost->space == REGION_PART)
         return false;
     if (lost->space == REGION_KEY && is_bookkeeping(s, lost->key))

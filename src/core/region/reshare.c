@@ -52,16 +52,39 @@ bool region_entry_synced_under_old_rule(const struct region_state *s, const stru
 
 /* ---- failures during the copy ---- */
 
-bool region_entry_is_copy(const struct region_state *s, const struct entry *e)
+static bool is_copy(const struct region_state *s, const struct region_rule *rule,
+                    const struct entry *e)
 {
-    const struct region_rule *rule = region_entry_find_prefix_rule(s, e);
     return region_has_copy_recovery(s) && rule && rule->previous_group && e->hlc == rule->since + 1;
+}
+
+static bool has_failed_since(const struct region_table *t, struct span name, uint64_t epoch)
+{
+    for (const struct region_ended *e = t->ended; e < t->ended + t->n_ended; e++)
+        if (e->epoch > epoch && span_equal(e->name, name))
+            return true;
+    return false;
+}
+
+bool region_copy_is_redundant(const struct region_state *s, const struct entry *lost,
+                              const struct entry *won)
+{
+    const struct region_rule *rule = region_entry_find_prefix_rule(s, lost);
+    if (is_copy(s, rule, lost))
+        return won->there && won->hlc > lost->hlc;
+    /* The rule may have changed again while this region was removed. Its heir had then finished the
+     * copy. */
+    const struct region_table *former = &s->table->former.table;
+    const struct region_rule *was = rule ? region_get_prefix_rule(former, rule->prefix) : NULL;
+    return was && is_copy(s, was, lost) && region_find(former, was->heir) >= 0 &&
+           !has_failed_since(state_table(s), was->heir, former->epoch);
 }
 
 bool region_copy_is_outdated(const struct region_state *s, const struct entry *copy,
                              const struct entry *here)
 {
-    return region_entry_synced_under_old_rule(s, here) && region_entry_is_copy(s, copy) &&
+    return region_entry_synced_under_old_rule(s, here) &&
+           is_copy(s, region_entry_find_prefix_rule(s, copy), copy) &&
            copy->time_ms < here->time_ms;
 }
 

@@ -17,8 +17,10 @@ static inline bool region_has_copy_recovery(const struct region_state *s)
 {
     return s->denylist_rules;
 }
-/* True if `e` is not a client's write, but a copy that was made when its prefix's rule changed. */
-bool region_entry_is_copy(const struct region_state *s, const struct entry *e);
+/* True if `lost` is not a client's write, but a copy that was made when its prefix's rule changed,
+ * and the other regions have the same or a later write. */
+bool region_copy_is_redundant(const struct region_state *s, const struct entry *lost,
+                              const struct entry *won);
 /* True if `copy` was made from an older value than `here`, as happens if it comes from a backup. */
 bool region_copy_is_outdated(const struct region_state *s, const struct entry *copy,
                              const struct entry *here);

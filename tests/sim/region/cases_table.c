@@ -304,7 +304,7 @@ static void heir_reverted_in_a_copy(void)
     set_back_in_a_copy(B, false, "m/", REGION_REPLICATED);
 }
 
-static void unsent_copies_are_no_conflicts(void)
+static void expel_in_a_copy(void)
 {
     begin(3, "ab");
     begin_stalled_copy("m/", REGION_REPLICATED);
@@ -313,8 +313,22 @@ static void unsent_copies_are_no_conflicts(void)
     UNTIL(has(C, 2));
     overwrite_and_delete(B);
     run(5000);
+}
+
+static void unsent_copies_are_no_conflicts(void)
+{
+    expel_in_a_copy();
     check_nothing_reverted();
     HOLDS(holds(A, "m/"));
+}
+
+static void unsent_copies_after_a_second_change(void)
+{
+    expel_in_a_copy();
+    HOLDS(!relist(B, "m/", REGION_REPLICATED, "bc", true));
+    run(5000);
+    check_nothing_reverted();
+    HOLDS(site_in(A, 1) && !holds(A, "m/"));
 }
 
 static void old_region_keeps_its_keys_during_a_copy(void)
@@ -538,6 +552,7 @@ const struct directed directed_table[] = { CASE(list_changes),
                                            CASE(unsent_copies_are_no_conflicts),
                                            CASE(outdated_copy_leaves_a_conflict),
                                            CASE(old_region_keeps_its_keys_during_a_copy),
+                                           CASE(unsent_copies_after_a_second_change),
                                            CASE(last_copy),
 
                                            CASE(replaced_region_gets_its_lists),
