@@ -125,7 +125,7 @@ export async function configs(view) {
     ];
   }
   const create = () => createConfig(view, store, writable, grid.firstShown(writable));
-  const bring = () => importFile("config", writable, current());
+  const bring = () => importFile("config", writable, current(), view.get("prefix"));
   const back = () => rollback("config", writable, current(), view.get("prefix"));
   const writes = writable.length > 0;
   list.grid.classList.toggle("ruled", !phone.matches);

@@ -68,6 +68,7 @@ export async function giveAccess(users, role) {
     "",
     (to) => (fresh.hidden = Boolean(to)),
   );
+  const userField = field("User", user);
   const kind = select("", KINDS, "", arrange),
     environment = select("", names, names[names.length - 1], inheritance);
   const namespace = input(),
@@ -104,7 +105,7 @@ export async function giveAccess(users, role) {
     title: role ? `Add permissions to ${role}` : "Give access",
     action: role ? "Add" : "Give access",
     body: [
-      !role && [field("User", user), fresh],
+      !role && [userField, fresh],
       h("div", { class: "fields" }, field("To", kind), place),
       field("Prefix", prefix, "Such as checkout/. Leave it empty for everything."),
       verbs,
@@ -114,12 +115,24 @@ export async function giveAccess(users, role) {
     async submit() {
       const target = role || `user-${user.value || name.value}`,
         where = kind.value === "environment" ? environment.value : namespace.value;
+      const exists = await find(rolePath(target));
+      if (exists && !role) {
+        const owner = await find(userPath(user.value || name.value));
+        if (!owner?.roles.includes(target))
+          userField.refuse(
+            `The role ${target} exists already, and may allow more. Delete or assign it first.`,
+          );
+      }
       const person =
         !role &&
         (users.find((u) => u.name === user.value) ||
           (await createUser(name.value, password.value, nameField)));
-      if (!(await find(rolePath(target))))
-        await call("PUT", rolePath(target), { grants: [], permissions: [] });
+      if (!exists) await call("PUT", rolePath(target), { grants: [], permissions: [] });
+      // The role is assigned first, so that a retry after a refused grant passes the check above.
+      if (person)
+        await call("PUT", userPath(person.name), {
+          roles: [...new Set([...(await get(userPath(person.name))).roles, target])],
+        });
       for (const [at, right] of [
         [where, verb.value],
         ...(withParents ? parents() : []).map((x) => [x, "read"]),
@@ -128,10 +141,6 @@ export async function giveAccess(users, role) {
           [kind.value]: at,
           prefix: prefix.value,
           verbs: [right],
-        });
-      if (person)
-        await call("PUT", userPath(person.name), {
-          roles: [...new Set([...(await get(userPath(person.name))).roles, target])],
         });
       note(`${role || person.name} has access to ${prefix.value || "everything"} in ${where}.`);
     },

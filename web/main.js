@@ -93,7 +93,9 @@ onAge((ms) => {
   answeredAt = Date.now();
   const age = ago(new Date(answeredAt - ms).toISOString());
   warnOld(
-    ms < OLD_MS ? "" : `This member is cut off from its cluster. What it shows may be ${age} old.`,
+    ms < OLD_MS
+      ? ""
+      : `This member is cut off from its cluster or a region. What it shows may be ${age} old.`,
   );
 });
 onHealth(() => {

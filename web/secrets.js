@@ -158,7 +158,7 @@ async function reveal(namespace, path, version, place) {
     const text = typeof value === "string" ? value : JSON.stringify(value);
     return [
       name,
-      h("span", { class: "with" }, h("code", { class: "grow" }, text), copyButton(text, name)),
+      h("span", { class: "with" }, h("code", { class: "grow exact" }, text), copyButton(text, name)),
     ];
   });
   const shown = card(

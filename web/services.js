@@ -220,7 +220,7 @@ function registerIn(namespace) {
       h("div", { class: "fields" }, fields.slice(1)),
       hint(
         "This instance has no health check and counts as up. " +
-          "For checks and heartbeats, use confman service register.",
+          "For checks and heartbeats, use confman run --service.",
       ),
     ],
     async submit() {

@@ -97,7 +97,7 @@ async function textOfFile(file) {
   return new TextDecoder(encoding, { fatal: true }).decode(data);
 }
 
-export function importFile(kind, names, environment) {
+export function importFile(kind, names, environment, below = "") {
   const flags = kind === "flag",
     options = {};
   const file = h("input", { type: "file" }),
@@ -112,7 +112,7 @@ export function importFile(kind, names, environment) {
   );
   const where = select("", names, environment),
     format = select("", IMPORT_FORMATS, "yaml"),
-    prefix = input();
+    prefix = input(below);
   file.onchange = async () => {
     const [one] = file.files;
     if (!one) return;

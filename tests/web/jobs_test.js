@@ -135,6 +135,32 @@ module.exports = {
     await close(other);
   }),
 
+  async job_new_user_gets_no_leftover_role() {
+    const page = await openShop("root", "#/access");
+    const give = async (prefix) => {
+      await page.hit("Give access");
+      await page.enter("Name", "leaver");
+      await page.enter("Prefix", prefix);
+      await page.hit("Give access");
+    };
+    await give("mail/");
+    await page.see("leaver has access to mail/");
+    await page.hit("Delete user leaver");
+    await page.hit("Delete");
+    await becomes(() => page.getByRole("button", { name: "Delete user leaver" }).count(), 0);
+    await give("shop/");
+    await page.see("The role user-leaver exists already");
+    assert.equal((await page.api("users/leaver")).roles, undefined);
+    await close(page);
+  },
+
+  async job_import_starts_at_the_selected_prefix() {
+    const page = await openShop("root", "#/configs?prefix=mail/");
+    await page.menu("More", "Import…");
+    await becomes(() => page.getByLabel("Prefix", { exact: true }).inputValue(), "mail/");
+    await close(page);
+  },
+
   job_find_a_change_and_undo_it: job("root", 5, async (page) => {
     await go(page, "Timeline");
     const then = new Date(Date.now() - (180 + new Date().getTimezoneOffset()) * 60e3);
