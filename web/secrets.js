@@ -156,10 +156,8 @@ async function reveal(namespace, path, version, place) {
   if (!found) return;
   const values = Object.entries(found.data).map(([name, value]) => {
     const text = typeof value === "string" ? value : JSON.stringify(value);
-    return [
-      name,
-      h("span", { class: "with" }, h("code", { class: "grow exact" }, text), copyButton(text, name)),
-    ];
+    const code = h("code", { class: "grow exact" }, text);
+    return [name, h("span", { class: "with" }, code, copyButton(text, name))];
   });
   const shown = card(
     `Version ${version}`,
