@@ -67,6 +67,20 @@ class Minority(unittest.TestCase):
 
 
 @pytest.mark.check
+class SlowLinks(unittest.TestCase):
+    def test_a_home_with_late_confirmations_reports_that_it_is_fenced(self) -> None:
+        f = self.enterContext(Federation(["--region-failover-seconds=600"], eu=1, us=1, ap=1))
+        eu, us, ap = f.join()
+        await_fencing([eu])
+        for other in (us, ap):
+            f.proxy.tell("delay", eu.door.number, other.door.number, 2600)
+        eventually(lambda: not writes(eu) and is_fenced(eu))
+        eventually(lambda: eu.ask("GET", "regions:health").status == 503)
+        f.proxy.tell("heal")
+        eventually(lambda: writes(eu))
+
+
+@pytest.mark.check
 class StrictTrust(unittest.TestCase):
     def test_a_fenced_home_accepts_only_root(self):
         args = FAILOVER + ["--region-trust=3", "--region-trust-strict"]

@@ -235,6 +235,10 @@ void home_lease_on_grant(struct region *r, const struct channel *c, const struct
         g->sent_ms > (uint64_t)now)
         return;
     int64_t until_ms = (int64_t)g->sent_ms - (int64_t)g->age_ms + HOME_LEASE_MS;
+    /* A confirmation that expired in transit allows no write. Storing it would make the lease look
+     * recently held, so a home behind slow links would never report that it is fenced. */
+    if (until_ms <= now)
+        return;
     if (until_ms > x->confirmed_until_ms)
         x->confirmed_until_ms = until_ms;
     size_t count = count_confirmations(r, 0), all = region_active_table(r)->n_regions;
