@@ -202,7 +202,8 @@ const changePrefix = (p, names) => {
       ),
       hint(
         "A region that you take off the list deletes its copy. If you stop sharing, each region " +
-          "keeps its copy as local keys. Writes pause for a few seconds.",
+          "keeps its copy as local keys. Writes pause for a few seconds. To replace a region, " +
+          "add the new one first, and take the old one off in a second change.",
       ),
     ],
     action: "Change",

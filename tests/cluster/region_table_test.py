@@ -50,6 +50,17 @@ class Table(unittest.TestCase):
         for line in "share new/ home", "unshare dry/", "home confman/ ap", "drain us", "repair eu":
             self.us.cli("region", *line.split(), "--dry-run")
 
+    def test_a_region_adds_itself_to_two_prefixes(self) -> None:
+        names = "first/", "second/"
+        for name in names:
+            self.ap.cli("region", "share", name, "home", "eu", "ap")
+            self.ap.cli("put", name + "a", "1")
+        for name in names:
+            self.us.cli("region", "share", name, "home", "eu", "us", "ap")
+        for name in names:
+            self.us.sees(name + "a", "1")
+            self.assertEqual(prefix(self.us, name)["home"], "ap")
+
     def test_a_prefix_is_corrected(self):
         eu, us, ap = self.eu, self.us, self.ap
         eu.cli("region", "share", "typo/", "replicated")

@@ -84,11 +84,21 @@ static enum err check_keys_of_prefix(struct region_state *s, const struct region
     return c->prefix.len && region_prefix_has_leases(s, c->prefix) ? ERR_REGION_LEASE : ERR_OK;
 }
 
+/* The regions of a rule's previous group answer reads during its copy, because they have the keys.
+ * So that group must not gain regions. With `force`, the changed prefix moves to another group. */
+static void protect_previous_groups(const struct region_state *s, struct region_change *c)
+{
+    if (region_has_copy_recovery(s) && region_change_extends_previous_group(state_table(s), c))
+        c->force = true;
+}
+
 enum err region_validate_prefix_rule_change(struct region_state *s, const struct region_change *c,
                                             struct arena *arena)
 {
     enum err err = check_keys_of_prefix(s, c);
-    return err ? err : regions_dry_run_prefix_rule_change(s->table, c, arena);
+    struct region_change change = *c;
+    protect_previous_groups(s, &change);
+    return err ? err : regions_dry_run_prefix_rule_change(s->table, &change, arena);
 }
 
 static enum err apply_table_change(struct execution *x, const struct regions_context *around)
@@ -102,6 +112,7 @@ static enum err apply_table_change(struct execution *x, const struct regions_con
         c.prefix = REGION_OWN_RULE;
     if (c.kind == REGION_CHANGE_RENEW) /* for a renewal, `force` hands over unfinished copies */
         c.force = region_has_copy_recovery(x->s);
+    protect_previous_groups(x->s, &c);
     enum err err = check_keys_of_prefix(x->s, &c);
     if (err)
         return err;
@@ -131,7 +142,8 @@ static enum err do_table(struct execution *x)
         writer_id_on_region_table_change(s,
                                          s->recovery_rules ? before : (struct before_table){ 0 });
     if (cut != state_table(s)->cut) {
-        region_detect_forgotten_rule_change(s, confirmed, x->now_ms);
+        if (x->c->kind != REGION_DO_CHANGE) /* a sole region's change needs no confirmation */
+            region_detect_forgotten_rule_change(s, confirmed, x->now_ms);
         region_move_crdt_parts_to_new_group(s);
         failover_epoch_restore_saved(s, eras, x->now_ms);
     }

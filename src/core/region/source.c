@@ -79,6 +79,21 @@ static bool handle_chain(struct region_source *x, struct take *in)
     return true;
 }
 
+/* True while a changed prefix that stayed in `group` is being copied to this region. Its old keys
+ * are not served, so a new region would take a part of the prefix for the whole. The copying region
+ * is exempt, because it must catch up before it copies. */
+static bool would_serve_partial_copy(const struct region_source *x, uint32_t group)
+{
+    const struct region_state *s = *x->sync->state;
+    const struct region_table *t = state_table(s);
+    for (const struct region_rule *rule = t->rules; rule < t->rules + t->n_rules; rule++)
+        if (rule->group == group && rule->previous_group == group &&
+            !span_equal(rule->founder, name_of(&x->region)) &&
+            !region_is_initial_sync_done(s->table, rule))
+            return true;
+    return false;
+}
+
 static bool handle_open(struct region_source *x, struct take *in)
 {
     struct region_state *s = *x->sync->state;
@@ -95,6 +110,8 @@ static bool handle_open(struct region_source *x, struct take *in)
     map_open(&x->hashes, s->alloc);
     if (!replication_positions_decode(in->rest, &x->arena, &theirs) ||
         theirs.epoch != x->pin->epoch)
+        return false;
+    if (!trusted && !theirs.applied.n && would_serve_partial_copy(x, group))
         return false;
     x->theirs = theirs.applied;
     uint64_t fork = sync_find_diverged_writer(x->sync, group, &theirs);

@@ -409,6 +409,25 @@ static enum err set_target(const struct regions *r, struct draft *d, const struc
     return ERR_OK;
 }
 
+static bool only_adds_regions(const struct region_table *t, const struct region_change *c,
+                              const struct region_rule *rule)
+{
+    uint32_t was = region_group_find(t, rule->group)->regions, regions;
+    return c->rule_kind == rule->kind && named_regions(t, c, &regions) == ERR_OK &&
+           regions != was && !(was & ~regions);
+}
+
+bool region_change_extends_previous_group(const struct region_table *t,
+                                          const struct region_change *c)
+{
+    const struct region_rule *rule =
+        c->kind == REGION_CHANGE_RULE && c->n_names ? region_get_prefix_rule(t, c->prefix) : NULL;
+    for (size_t i = 0; rule && i < t->n_rules; i++)
+        if (t->rules[i].previous_group == rule->group)
+            return only_adds_regions(t, c, rule);
+    return false;
+}
+
 static enum err change_rule(const struct regions *r, const struct region_change *c, struct draft *d,
                             const struct region_rule *rule)
 {
@@ -420,8 +439,7 @@ static enum err change_rule(const struct regions *r, const struct region_change 
     enum err err = check_changeable(t, rule);
     if (err || (err = named_regions(t, c, &regions)))
         return err;
-    bool only_adds = same_policy && regions != was->regions && !(was->regions & ~regions);
-    if (c->rule_type != rule->type || (!c->force && !only_adds))
+    if (c->rule_type != rule->type || (!c->force && !only_adds_regions(t, c, rule)))
         return ERR_REGION_INSIDE;
     target.kind = c->rule_kind;
     target.webhook = c->webhook.len ? c->webhook : rule->webhook;

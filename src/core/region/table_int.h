@@ -140,6 +140,10 @@ struct span region_name_of_rejoining_region(const struct regions *r);
 /* Marks the group as one that this region has to catch up with. */
 void region_table_mark_joining(struct regions *r, uint32_t group);
 
+/* True if `c` only adds regions to a prefix whose group is the `previous_group` of some rule. */
+bool region_change_extends_previous_group(const struct region_table *t,
+                                          const struct region_change *c);
+
 /* ---- home regions of prefixes ---- */
 
 /* True once the region that shared the rule's prefix has replicated all keys that it already had

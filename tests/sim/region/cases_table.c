@@ -367,11 +367,11 @@ static bool awaits_copy(int i)
 static void add_to_list(bool force)
 {
     int awaited = 0;
-    begin(3, "ab");
+    begin(4, "abd");
     if (!force) /* the prefix must be alone in its group */
         HOLDS(!unshare(A, "n/"));
     finish();
-    HOLDS(!relist(A, "m/", REGION_REPLICATED, "abc", force));
+    HOLDS(!relist(A, "m/", REGION_REPLICATED, "abcd", force));
     for (int tick = 0; tick < 1000; tick++) {
         run(TICK_MS);
         HOLDS(!awaits_copy(A) && !awaits_copy(B));
@@ -389,6 +389,79 @@ static void added_region_awaits_a_comparison(void)
 static void added_region_awaits_the_founder(void)
 {
     add_to_list(true);
+}
+
+/* n/ is the last prefix of the group that m/ has left. */
+static void added_to_the_old_group_during_a_copy(void)
+{
+    begin(4, "abd");
+    begin_stalled_copy("m/", REGION_REPLICATED);
+    HOLDS(!relist(B, "n/", REGION_REPLICATED, "abcd", false));
+    run(3000);
+    HOLDS(!has(C, 0) && !awaits_copy(B));
+    HOLDS(awaits_copy(C));
+    check_copies();
+    HOLDS(holds(C, "n/") && !awaits_copy(C));
+}
+
+static void new_region_during_a_copy(void)
+{
+    begin(2, "");
+    settle();
+    world.links[A][B].slow = world.links[A][C].slow = true;
+    HOLDS(!relist(A, "m/", REGION_HOME, "", true));
+    UNTIL(table(B)->cut);
+    HOLDS(!add_region(B, C));
+    for (int tick = 0; tick < 300; tick++) {
+        cut(A, C);
+        run(TICK_MS);
+        HOLDS(!holds(C, "m/") || has(C, 0) || awaits_copy(C));
+    }
+    check_copies();
+}
+
+static void last_region_changes_a_list(void)
+{
+    begin(2, "ab");
+    settle();
+    isolate(B);
+    HOLDS(!remove_region(A, B, true));
+    run(3000);
+    size_t ended = table(A)->n_ended;
+    HOLDS(!relist(A, "m/", REGION_REPLICATED, "a", true));
+    run(5000);
+    HOLDS(table(A)->cut && has(A, 0) && !put_next(A));
+    HOLDS(table(A)->n_ended == ended);
+}
+
+static void home_restored_after_a_copy(void)
+{
+    begin(3, "ab");
+    settle();
+    site_backup(A);
+    overwrite_and_delete(B);
+    HOLDS(!relist(A, "m/", REGION_HOME, "abc", true));
+    finish();
+    site_set_back(A, true);
+    check_nothing_reverted();
+    HOLDS(!put_next(A) && put_next(B) == ERR_REGION_ELSEWHERE);
+}
+
+static void old_region_keeps_its_keys_during_a_comparison(void)
+{
+    begin(4, "abd");
+    HOLDS(!unshare(A, "n/"));
+    finish();
+    world.links[A][C].slow = world.links[B][C].slow = world.links[D][C].slow = true;
+    HOLDS(!relist(A, "m/", REGION_REPLICATED, "abcd", false));
+    UNTIL(holds(C, "m/"));
+    HOLDS(awaits_copy(C) && !relist(A, "m/", REGION_REPLICATED, "ac", true));
+    for (int tick = 0; tick < 500; tick++) {
+        run(TICK_MS);
+        HOLDS(has(B, 0) || has(C, 0));
+    }
+    finish();
+    HOLDS(!has(B, 0) && has(C, 0));
 }
 
 static void list_change_withdrawn(void)
@@ -554,7 +627,11 @@ const struct directed directed_table[] = { CASE(list_changes),
                                            CASE(old_region_keeps_its_keys_during_a_copy),
                                            CASE(unsent_copies_after_a_second_change),
                                            CASE(last_copy),
-
+                                           CASE(new_region_during_a_copy),
+                                           CASE(added_to_the_old_group_during_a_copy),
+                                           CASE(last_region_changes_a_list),
+                                           CASE(home_restored_after_a_copy),
+                                           CASE(old_region_keeps_its_keys_during_a_comparison),
                                            CASE(replaced_region_gets_its_lists),
                                            CASE(authentication_of_peers_is_remembered),
                                            { NULL, NULL } };
