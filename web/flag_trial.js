@@ -36,6 +36,9 @@ const attributesOf = (rule, lookUp) => {
     const [name] = [x.var].flat();
     if (name && typeof name === "string" && !name.startsWith("$") && !found.has(name))
       found.set(name, text);
+    // The strings in an `if` are its results. Its conditions are not compared with them.
+    if (Array.isArray(x.if))
+      for (let i = 0; i < x.if.length - 1; i += 2) walk(x.if[i], false);
     const texts = Array.isArray(x) && x.flat().some((y) => typeof y === "string");
     for (const inner of [...Object.values(x), lookUp(x)]) walk(inner, texts);
   };

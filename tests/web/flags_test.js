@@ -12,6 +12,16 @@ async function opened(name, definition) {
 }
 
 module.exports = {
+  async a_condition_that_is_one_attribute_is_tried_as_json() {
+    const targeting = { if: [{ var: "beta" }, "on", "off"] };
+    const page = await opened("bare", { ...ON_OFF, targeting });
+    await page.enter("beta", "true");
+    await page.see("Result: on");
+    await page.enter("beta", "false");
+    await page.see("Result: off");
+    await close(page);
+    await api("DELETE", "flags/bare");
+  },
   async a_flag_that_is_stored_as_off_names_its_rollout() {
     await api("PUT", "flags/rolling", { ...ON_OFF, state: "DISABLED" });
     const { id } = await api("POST", "rollouts", {
