@@ -34,8 +34,8 @@ const attributesOf = (rule, lookUp) => {
     if (!x || typeof x !== "object" || seen.has(x)) return;
     seen.add(x);
     const [name] = [x.var].flat();
-    if (name && typeof name === "string" && !name.startsWith("$") && !found.has(name))
-      found.set(name, text);
+    if (name && typeof name === "string" && !name.startsWith("$"))
+      found.set(name, text || Boolean(found.get(name)));
     // The strings in an `if` are its results. Its conditions are not compared with them.
     if (Array.isArray(x.if))
       for (let i = 0; i < x.if.length - 1; i += 2) walk(x.if[i], false);
