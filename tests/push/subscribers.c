@@ -171,7 +171,7 @@ __attribute__((format(printf, 2, 3))) static void say(struct client *c, const ch
 static void broke(struct client *c, int64_t after_us)
 {
     /* A fleet spreads over the members, as the shuffled endpoints in the welcome message ask. After
-     * a failed attempt, a client tries the next member. */
+     * a failed connection, a client tries the next member. */
     bool spreads = all.fleet_token && c->state == HEARING;
     all.hearing -= c->state == HEARING;
     all.opening -= c->state == OPENING || c->state == SUBSCRIBING;
