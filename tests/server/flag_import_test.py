@@ -206,8 +206,8 @@ class FlagImportTest(ServerTest):
             path = os.path.join(folder, "flags.json")
             with open(path, "w", encoding="ascii") as f:
                 json.dump({"flags": [{"key": "one", "variants": {"a": 1}}]}, f)
-            self.assertIn("1 flag written in 1 transaction", self.flag("import", path))
-            self.assertIn("1 flag written in 1 transaction", self.flag("import", path))
+            self.assertIn("1 flags written in 1 transaction", self.flag("import", path))
+            self.assertIn("1 flags written in 1 transaction", self.flag("import", path))
         self.assertIn('"version":1,', self.flag("list", "--output", "json"))
         for text, words in (("{", ()), ("{}", ()), ("{}", ("--format", "unleash")),
                             ("{}", ("--format", "other"))):
@@ -223,7 +223,7 @@ class FlagImportTest(ServerTest):
         self.assertIn("52 were left out", said)
         self.assertIn("a~b is left out", said)
         self.assertIn("heir is left out: it needs f007", said)
-        self.assertIn("1 flag written", said)
+        self.assertIn("1 flags written", said)
         self.assertEqual(self.flag("list").count("\n"), 2)
 
     def test_digits(self):

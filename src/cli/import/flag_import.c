@@ -103,7 +103,7 @@ static void print_result(const struct options *o, const json_t *a, size_t n, boo
         putchar('\n');
         return;
     }
-    printf("%zu flag%s%s %s", n, n == 1 ? "" : "s", shared ? " and what they share" : "",
+    printf("%zu flags%s %s", n, shared ? " and what they share" : "",
            option_flag(o, "dry-run") ? "would be written" : "written");
     if (batch)
         printf(" as batch %lld: confman batch undo %lld takes them back", batch, batch);
