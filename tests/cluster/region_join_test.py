@@ -111,6 +111,33 @@ class RegionsByToken(unittest.TestCase):
         wait_until(lambda: "no longer has the cluster CA" in us.root("doctor", status=None).stdout,
                    WAIT_S, "doctor reports it")
 
+    def test_undoing_changes_from_before_the_join(self) -> None:
+        site = self.enterContext(Site())
+        eu, us = map(site.machine, ("eu1", "us1"))
+        eu.init()
+        eu.start()
+
+        def import_batch(value: str) -> None:
+            path = os.path.join(site.folder, "configs.json")
+            with open(path, "w", encoding="utf-8") as file:
+                json.dump({f"k{i}": value for i in range(130)}, file)
+            eu.root("import", path, "--below", "many/")
+
+        for value in "good", "bad":
+            eu.root("config", "set", "one", value)
+            import_batch(value)
+        events = eu.json("timeline", "one")
+        us.join(eu.token("--region", "us", "--this-region", "eu"))
+        us.start()
+        self.assertEqual(eu.json("timeline", "one"), events)
+        self.assertIn("to a time", eu.root("batch", "undo", "2", status=1).stderr)
+
+        import_batch("later")
+        eu.root("region", "home", "confman/", "us")
+        wait_until(lambda: succeeds(us, "config", "set", "one", "us"), WAIT_S, "us is the home")
+        self.assertIn("to a time", us.root("batch", "undo", "2", "--force", status=1).stderr)
+        self.assertIn("changed: 130", us.root("batch", "undo", "3").stdout)
+
     def test_restoring_a_conflict_does_not_replace_the_ca(self):
         site = self.enterContext(Site())
         eu, us = map(site.machine, ("eu1", "us1"))

@@ -235,6 +235,31 @@ static void undo_key(void *context, struct span key, bool deleted)
         add_change(g, key, was, now != NULL);
 }
 
+struct step_check {
+    const struct kv *kv;
+    int64_t revision;
+    bool unchanged; /* no key visited so far has changed at the revision */
+};
+
+static void check_step_key(void *context, struct span key, bool deleted)
+{
+    struct step_check *s = context;
+    const struct kv_version *before, *after;
+    (void)deleted;
+    s->unchanged = s->unchanged &&
+                   kv_get_from_retained_history(s->kv, key, s->revision - 1, &before) == ERR_OK &&
+                   kv_get_from_retained_history(s->kv, key, s->revision, &after) == ERR_OK &&
+                   before == after;
+}
+
+/* Sharing a step's record with regions, or copying it to one, gives the record a new revision. That
+ * revision no longer identifies the step's writes. */
+static bool step_was_copied(const struct kv *kv, const struct kv_version *done)
+{
+    struct step_check s = { kv, done->mod_revision, true };
+    return done->stamped && batch_for_each_written_key(done, check_step_key, &s) && s.unchanged;
+}
+
 static bool may_undo(struct gather *g)
 {
     struct batch b;
@@ -256,6 +281,12 @@ static bool undo_step(struct gather *g)
     g->err = kv_page(g->kv, g->from.len ? g->from : all.key, all.range_end, kv_revision(g->kv), 2,
                      &g->scratch, &page);
     for (size_t i = 0; g->err == ERR_OK && i < page.n; i++) {
+        if (step_was_copied(g->kv, page.items[i])) {
+            change_set_add_error(g->c, ERR_CONFLICT, SPAN_NONE,
+                                 "the batch is older than this region's copy of the shared keys; "
+                                 "roll its prefix back to a time instead");
+            return false;
+        }
         g->undone_revision = page.items[i]->mod_revision;
         if (!batch_for_each_written_key(page.items[i], undo_key, g))
             g->err = ERR_CONFLICT;

@@ -233,6 +233,26 @@ static void add_write(struct timeline *t, const struct kv *kv, const struct kv_w
     add_change(t, c);
 }
 
+/* Sharing a key with regions stores its current version again, at a new revision. */
+static bool is_same_write(const struct kv_version *v, const struct kv_version *older)
+{
+    return v->stamped && !v->tombstone && !older->tombstone &&
+           kv_cumulative_version(v) == kv_cumulative_version(older) &&
+           kv_updated_ms(v) == kv_updated_ms(older) && span_equal(kv_value(v), kv_value(older));
+}
+
+/* Adds the writes of one key, which are given newest first, each at its original revision. */
+static void add_writes(struct timeline *t, const struct kv *kv, const struct kv_write *w, size_t n,
+                       struct timeline_change c, const struct timeline_callbacks *sight)
+{
+    for (size_t i = 0; i < n; i++) {
+        struct kv_write write = w[i];
+        while (i + 1 < n && is_same_write(write.version, w[i + 1].version))
+            write.version = w[++i].version;
+        add_write(t, kv, &write, c, sight);
+    }
+}
+
 /* Adds events for the versions of a secret whose writes were compacted. The secret's record still
  * has their creation times, but not their authors. */
 static void add_older_versions(struct timeline *t, const struct secret *s, int64_t below,
@@ -442,8 +462,8 @@ bool timeline_scan_step(struct timeline *t, const struct kv *kv,
             continue;
         if (secrets)
             add_secret(t, kv, page.items + i, n, &c, sight, record, before, arena);
-        for (size_t k = 0; !secrets && k < n; k++)
-            add_write(t, kv, &page.items[i + k], c, sight);
+        else
+            add_writes(t, kv, page.items + i, n, c, sight);
     }
     buf_reset(&t->from);
     buf_span(&t->from, page.next);
