@@ -50,7 +50,7 @@ class Table(unittest.TestCase):
         for line in "share new/ home", "unshare dry/", "home confman/ ap", "drain us", "repair eu":
             self.us.cli("region", *line.split(), "--dry-run")
 
-    def test_a_region_adds_itself_to_two_prefixes(self) -> None:
+    def test_a_region_adds_itself_to_two_prefixes(self):
         names = "first/", "second/"
         for name in names:
             self.ap.cli("region", "share", name, "home", "eu", "ap")
