@@ -99,19 +99,22 @@ module.exports = {
   },
 
   async stale_environments_keep_their_parent() {
+    // The parent is empty, because inheriting another test's guarded configs would need approval.
+    await api("PUT", "environments/stale-empty", {});
     const page = await open("#/configs");
     await page.menu("More", "Manage environments…");
     await page.enter("New environment", "stale");
     await api("PUT", "environments/stale", {});
     await page.hit("Add");
     await page.see("stale exists already.");
-    await page.choose("Parent of stale", "default");
+    await page.choose("Parent of stale", "stale-empty");
     await page.see("It passes all checks.");
     await api("PUT", "environments/stale", { parent: "stale-base" });
     await page.hit("Change");
     await page.see("Somebody changed the parent of stale meanwhile.");
     await close(page);
     await api("DELETE", "environments/stale");
+    await api("DELETE", "environments/stale-empty");
   },
 
   async stale_drafts_are_not_deleted() {
