@@ -2,7 +2,7 @@
  *
  * Users and roles are current as of the time up to which this member has all writes of their home
  * region. With automatic failover it also needs those of a majority of regions, because the regions
- * that we cannot hear may have chosen another home. The time comes from replication progress and
+ * that we cannot reach may have chosen another home. The time comes from replication progress and
  * not from heartbeats: replication can be stuck while heartbeats arrive, and can continue through a
  * third region.
  *
