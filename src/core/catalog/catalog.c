@@ -173,19 +173,11 @@ static struct catalog_instance *find_instance(const struct catalog_agent *a, str
 {
     if (!id.len)
         return a->itself;
-    uint32_t low = 0, high = a->instances.n;
-    while (low < high) {
-        uint32_t middle = (low + high) / 2;
-        const struct catalog_instance *i = a->instances.items[middle];
-        int order = span_compare(catalog_instance_id(i), id);
-        order = order ? order : span_compare(i->service->key, service);
-        if (order == 0)
-            return a->instances.items[middle];
-        if (order < 0)
-            low = middle + 1;
-        else
-            high = middle;
-    }
+    const struct catalog_instance *const *all;
+    size_t n = catalog_find_instances_by_id(a, id, &all);
+    for (size_t k = 0; k < n; k++)
+        if (span_equal(all[k]->service->key, service))
+            return (struct catalog_instance *)(uintptr_t)all[k];
     return NULL;
 }
 
@@ -193,7 +185,7 @@ static void free_instance(struct catalog *c, struct catalog_instance *i)
 {
     catalog_free_check_timers(c, i);
     catalog_tags_release(c, i->tags);
-    mem_free(c->alloc, i, sizeof(*i));
+    mem_free(c->alloc, i, sizeof(*i) + i->id_len);
 }
 
 void catalog_instance_remove(struct catalog *c, struct catalog_instance *i)
@@ -255,6 +247,7 @@ static bool index_record(struct catalog *c, struct catalog_instance *i,
     }
     if (i->maintenance && catalog_decode_maintenance(kv_value(i->maintenance), &c->spare, NULL))
         i->own = CATALOG_MAINTENANCE;
+    i->earliest_expiry_ms = catalog_earliest_expiry_ms(i, r);
     return same_tags;
 }
 
@@ -298,13 +291,10 @@ static void set_instance(struct catalog *c, const struct catalog_key_parts *p,
     bool fresh = !i;
     if (l->health)
         catalog_decode_health(kv_value(l->health), &c->spare, r, &h);
-    if (fresh) {
-        i = mem_zero(c->alloc, sizeof(*i));
-        i->agent = a;
-        i->service = s;
-    } else {
+    if (fresh)
+        i = catalog_instance_new(c, a, s, p->id);
+    else
         catalog_unindex_checks(c, i);
-    }
     bool heard = c->ready && !c->replays && i->record != l->record;
     bool had_record = i->record != NULL;
     i->record = l->record;

@@ -173,9 +173,6 @@ struct catalog_address {
 };
 
 struct catalog_instance {
-    /* NULL if this is not a service instance but the record of the host (agent) itself. */
-    struct catalog_service *service;
-    struct catalog_agent *agent;
     /* The registration, owned by the store; NULL for a cluster member's built-in "consul"
      * instance. */
     const struct kv_version *record;
@@ -196,6 +193,15 @@ struct catalog_instance {
     struct catalog_ttl *ttl; /* linked list of the timers of its checks */
     /* passing and warning are the load-balancing weights for those two statuses. */
     uint16_t port, passing, warning;
+    /* No critical check hides or deregisters the instance before this Unix time. */
+    int64_t earliest_expiry_ms;
+    /* NULL if this is not a service instance but the record of the host (agent) itself. */
+    struct catalog_service *service;
+    struct catalog_agent *agent;
+    /* A copy of the instance's ID, next to the other sort keys. Reading the ID from `record` would
+     * add two cache misses to each step of a binary search. */
+    uint32_t id_len;
+    uint8_t id[];
 };
 
 /* A sorted array of instances: by agent and ID in a service's list, and by ID in an agent's
@@ -203,6 +209,7 @@ struct catalog_instance {
 struct catalog_list {
     struct catalog_instance **items;
     uint32_t n, cap;
+    uint32_t front; /* how many of the `cap` allocated slots precede items[0] */
 };
 
 struct catalog_service {

@@ -236,6 +236,9 @@ size_t catalog_find_instances_by_id(const struct catalog_agent *a, struct span i
                                     const struct catalog_instance *const **out);
 
 /* ---- expire.c ---- */
+/* Computes the instance's earliest_expiry_ms from r, its decoded record and check results. */
+int64_t catalog_earliest_expiry_ms(const struct catalog_instance *i,
+                                   const struct catalog_record *r);
 /* This hash must be identical in every build, because it is stored and members must agree on it. */
 uint64_t catalog_hash(struct span s, uint64_t hash);
 void catalog_invalidate_service_list_hash(struct catalog *c, struct catalog_service *s);
@@ -260,6 +263,9 @@ void catalog_add_consul_server_instance(struct catalog *c, struct catalog_agent 
 void catalog_members_close(struct catalog *c);
 
 /* list.c */
+/* Allocates an instance that is not yet in any list. */
+struct catalog_instance *catalog_instance_new(struct catalog *c, struct catalog_agent *a,
+                                              struct catalog_service *s, struct span id);
 int catalog_compare_by_agent(const struct catalog_instance *a, const struct catalog_instance *b);
 int catalog_compare_by_id(const struct catalog_instance *a, const struct catalog_instance *b);
 int catalog_compare_by_id_and_agent(const struct catalog_instance *a,

@@ -310,6 +310,39 @@ TEST(catalog_finds_the_instances_of_a_service_by_id)
     EXPECT(teardown(&w));
 }
 
+TEST(catalog_keeps_instances_sorted_while_lists_grow_and_shrink)
+{
+    enum { N = 101 };
+    /* Each round adds or removes all IDs, in ascending, descending or scattered order. */
+    static const int strides[] = { 1, 1, N - 1, N - 1, 37, 59, 1, N - 1, N - 1, 1 };
+    bool present[N] = { false };
+    char text[200];
+    struct fixture w;
+    setup(&w);
+    for (int step = 0; step < N * (int)(sizeof(strides) / sizeof(*strides)); step++) {
+        int id = step * strides[step / N] % N;
+        snprintf(text, sizeof(text), "%spg/10.0.0.1/%03d", ROOT, id);
+        present[id] = !present[id];
+        if (present[id])
+            put(&w, text, "{\"name\":\"pg\"}");
+        else
+            delete_key(&w, text);
+        const struct catalog_service *s = service(&w, "pg");
+        uint32_t at = 0;
+        for (id = 0; id < N; id++) {
+            if (!present[id])
+                continue;
+            snprintf(text, sizeof(text), "%03d", id);
+            EXPECT(s && at < s->instances.n);
+            const struct catalog_instance *i = s->instances.items[at++];
+            EXPECT(span_is(catalog_instance_id(i), text));
+            EXPECT(catalog_find_instance(i->agent, span_text(text)) == i);
+        }
+        EXPECT(at == (s ? s->instances.n : 0));
+    }
+    EXPECT(teardown(&w));
+}
+
 TEST(catalog_registration_replaces_the_instance_of_a_member)
 {
     struct fixture w;

@@ -8,13 +8,39 @@ enum { PURGE_BATCH_MAX = 20, PURGE_SCAN_MAX = 10000 };
 
 /* ---- instances ---- */
 
-static bool is_critical_for(const struct catalog_instance *i, const struct catalog_check *c,
-                            int64_t ms, int64_t now)
+static int64_t status_since_ms(const struct catalog_instance *i, const struct catalog_check *c)
 {
-    int64_t since = c->since_ms ? c->since_ms : kv_updated_ms(i->record);
+    return c->since_ms ? c->since_ms : kv_updated_ms(i->record);
+}
+
+/* Returns how long the check may be critical before its instance is hidden or deregistered. */
+static int64_t critical_limit_ms(const struct catalog_check *c)
+{
+    if (!c->hide_after_ms)
+        return CATALOG_HIDE_MS;
+    return c->hide_after_ms < CATALOG_HIDE_MS_MIN ? CATALOG_HIDE_MS_MIN : c->hide_after_ms;
+}
+
+int64_t catalog_earliest_expiry_ms(const struct catalog_instance *i, const struct catalog_record *r)
+{
+    int64_t earliest = INT64_MAX, at;
+    for (size_t k = 0; k < r->n_checks; k++) {
+        const struct catalog_check *c = &r->checks[k];
+        if (c->status == CATALOG_CRITICAL &&
+            !__builtin_add_overflow(status_since_ms(i, c), critical_limit_ms(c), &at) &&
+            at < earliest)
+            earliest = at;
+    }
+    return earliest;
+}
+
+static bool is_critical_too_long(const struct catalog_instance *i, const struct catalog_check *c,
+                                 int64_t now)
+{
+    int64_t since = status_since_ms(i, c);
     /* Never expire a check without a timestamp, as in a record restored from an etcd-format backup.
      * It is unknown how long such a check has been critical. */
-    return c->status == CATALOG_CRITICAL && since && now - since >= ms;
+    return c->status == CATALOG_CRITICAL && since && now - since >= critical_limit_ms(c);
 }
 
 /* True if the check has been critical for long enough to deregister its instance.
@@ -25,9 +51,8 @@ static bool is_critical_for(const struct catalog_instance *i, const struct catal
 static bool should_deregister(const struct catalog_scope *x, const struct catalog_instance *i,
                               const struct catalog_check *c)
 {
-    int64_t after = c->hide_after_ms < CATALOG_HIDE_MS_MIN ? CATALOG_HIDE_MS_MIN : c->hide_after_ms;
     return c->hide_after_ms && c->type.len && c->held != CATALOG_DAMPED &&
-           is_critical_for(i, c, after, x->now_ms) &&
+           is_critical_too_long(i, c, x->now_ms) &&
            x->catalog->now_ms - x->catalog->expiring_ms >= CATALOG_HIDE_MS_MIN;
 }
 
@@ -55,14 +80,14 @@ enum err catalog_expire_instance(const struct catalog_scope *x, const struct cat
         return ERR_OK;
     if (i->hidden && x->now_ms - kv_updated_ms(i->health) >= CATALOG_FORGET_MS)
         return deregister(x, i, out);
-    if (i->own < CATALOG_CRITICAL || catalog_is_provisional(i))
+    if (x->now_ms < i->earliest_expiry_ms || catalog_is_provisional(i))
         return ERR_OK;
     catalog_read_instance(i, x->arena, &r);
     for (size_t k = 0; k < r.n_checks; k++) {
         const struct catalog_check *c = &r.checks[k];
         if (should_deregister(x, i, c))
             return deregister(x, i, out);
-        hides = hides || (!c->hide_after_ms && is_critical_for(i, c, CATALOG_HIDE_MS, x->now_ms));
+        hides = hides || (!c->hide_after_ms && is_critical_too_long(i, c, x->now_ms));
     }
     return hides && !i->hidden ? catalog_hide_instance(x, i, out) : ERR_OK;
 }

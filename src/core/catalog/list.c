@@ -5,37 +5,67 @@
 
 /* ---- sorted lists of instances ---- */
 
+struct catalog_instance *catalog_instance_new(struct catalog *c, struct catalog_agent *a,
+                                              struct catalog_service *s, struct span id)
+{
+    struct catalog_instance *i = mem_zero(c->alloc, sizeof(*i) + id.len);
+    i->agent = a;
+    i->service = s;
+    i->id_len = (uint32_t)id.len;
+    if (id.len)
+        memcpy(i->id, id.data, id.len);
+    return i;
+}
+
+static struct span id_of(const struct catalog_instance *i)
+{
+    return span_of(i->id, i->id_len);
+}
+
+/* Returns the middle index for one step of a binary search, and prefetches both instances that the
+ * next step may compare. */
+static uint32_t bisect(const struct catalog_list *l, uint32_t low, uint32_t high)
+{
+    uint32_t middle = (low + high) / 2;
+    if (middle + 1 < high) {
+        __builtin_prefetch(l->items[(low + middle) / 2]->id);
+        __builtin_prefetch(l->items[(middle + 1 + high) / 2]->id);
+    }
+    return middle;
+}
+
 int catalog_compare_by_agent(const struct catalog_instance *a, const struct catalog_instance *b)
 {
     int c = a->agent == b->agent ? 0 : span_compare(a->agent->text, b->agent->text);
-    return c ? c : span_compare(catalog_instance_id(a), catalog_instance_id(b));
+    return c ? c : span_compare(id_of(a), id_of(b));
 }
 
 int catalog_compare_by_id(const struct catalog_instance *a, const struct catalog_instance *b)
 {
-    int c = span_compare(catalog_instance_id(a), catalog_instance_id(b));
+    int c = span_compare(id_of(a), id_of(b));
     return c || a->service == b->service ? c : span_compare(a->service->key, b->service->key);
 }
 
 static int compare_id_and_agent(const struct catalog_instance *i, struct span id, struct span agent)
 {
-    int c = span_compare(catalog_instance_id(i), id);
+    int c = span_compare(id_of(i), id);
     return c || !agent.len ? c : span_compare(i->agent->text, agent);
 }
 
 int catalog_compare_by_id_and_agent(const struct catalog_instance *a,
                                     const struct catalog_instance *b)
 {
-    return compare_id_and_agent(a, catalog_instance_id(b), b->agent->text);
+    return compare_id_and_agent(a, id_of(b), b->agent->text);
 }
 
-struct catalog_list catalog_service_instances_with_id(const struct catalog_service *s,
-                                                      struct span id, struct span agent)
+/* Returns the part of a list sorted by ID that has this ID and, unless `agent` is empty, this
+ * agent. */
+static struct catalog_list range_with_id(const struct catalog_list *l, struct span id,
+                                         struct span agent)
 {
-    const struct catalog_list *l = &s->by_id;
     uint32_t low = 0, high = l->n;
     while (low < high) {
-        uint32_t middle = (low + high) / 2;
+        uint32_t middle = bisect(l, low, high);
         if (compare_id_and_agent(l->items[middle], id, agent) < 0)
             low = middle + 1;
         else
@@ -44,6 +74,20 @@ struct catalog_list catalog_service_instances_with_id(const struct catalog_servi
     while (high < l->n && compare_id_and_agent(l->items[high], id, agent) == 0)
         high++;
     return (struct catalog_list){ .items = high > low ? l->items + low : NULL, .n = high - low };
+}
+
+struct catalog_list catalog_service_instances_with_id(const struct catalog_service *s,
+                                                      struct span id, struct span agent)
+{
+    return range_with_id(&s->by_id, id, agent);
+}
+
+size_t catalog_find_instances_by_id(const struct catalog_agent *a, struct span id,
+                                    const struct catalog_instance *const **out)
+{
+    struct catalog_list found = range_with_id(&a->instances, id, SPAN_NONE);
+    *out = (const struct catalog_instance *const *)found.items;
+    return found.n;
 }
 
 /* Returns the first index whose item is not less than i. Checks the end first, because instances
@@ -55,7 +99,7 @@ static uint32_t lower_bound(const struct catalog_list *l, const struct catalog_i
     if (l->n && order(l->items[l->n - 1], i) < 0)
         return l->n;
     while (low < high) {
-        uint32_t middle = (low + high) / 2;
+        uint32_t middle = bisect(l, low, high);
         if (order(l->items[middle], i) < 0)
             low = middle + 1;
         else
@@ -75,19 +119,34 @@ bool catalog_adjacent_instance_shares_tags(const struct catalog_instance *i)
     return false;
 }
 
-static void resize(struct catalog_list *l, struct alloc *alloc, uint32_t cap)
+/* Moves the items to a new array with free slots at both ends. An insertion or removal can then
+ * shift whichever side of the list is shorter. */
+static void reallocate(struct catalog_list *l, struct alloc *alloc)
 {
-    l->items = mem_resize(alloc, l->items, l->cap * sizeof(*l->items), cap * sizeof(*l->items));
-    l->cap = cap;
+    struct catalog_list to = { .n = l->n, .cap = l->n + l->n / 2 + 1, .front = l->n / 4 };
+    to.items = mem_alloc(alloc, to.cap * sizeof(*to.items));
+    to.items += to.front;
+    if (l->n)
+        memcpy(to.items, l->items, l->n * sizeof(*l->items));
+    catalog_list_close(l, alloc);
+    *l = to;
 }
 
 void catalog_list_add(struct catalog_list *l, struct alloc *alloc, struct catalog_instance *i,
                       catalog_order *order)
 {
     uint32_t at = lower_bound(l, i, order);
-    if (l->n == l->cap)
-        resize(l, alloc, l->cap < 4 ? l->cap + 1 : l->cap + l->cap / 2);
-    memmove(l->items + at + 1, l->items + at, (l->n - at) * sizeof(*l->items));
+    /* A list of fewer than four items gets no free slot at its front. */
+    bool shift_front = l->n >= 4 && at < l->n / 2;
+    if (shift_front ? !l->front : l->front + l->n == l->cap)
+        reallocate(l, alloc);
+    if (shift_front) {
+        l->items--;
+        l->front--;
+        memmove(l->items, l->items + 1, at * sizeof(*l->items));
+    } else {
+        memmove(l->items + at + 1, l->items + at, (l->n - at) * sizeof(*l->items));
+    }
     l->items[at] = i;
     l->n++;
 }
@@ -98,14 +157,23 @@ void catalog_list_remove(struct catalog_list *l, struct alloc *alloc, struct cat
     uint32_t at = lower_bound(l, i, order);
     CHECK(at < l->n && l->items[at] == i);
     l->n--;
-    memmove(l->items + at, l->items + at + 1, (l->n - at) * sizeof(*l->items));
-    if (l->n == 0 || l->n < l->cap / 4)
-        resize(l, alloc, l->n * 2);
+    if (at < l->n / 2) {
+        memmove(l->items + 1, l->items, at * sizeof(*l->items));
+        l->items++;
+        l->front++;
+    } else {
+        memmove(l->items + at, l->items + at + 1, (l->n - at) * sizeof(*l->items));
+    }
+    if (l->n == 0)
+        catalog_list_close(l, alloc);
+    else if (l->n < l->cap / 4)
+        reallocate(l, alloc);
 }
 
 void catalog_list_close(struct catalog_list *l, struct alloc *alloc)
 {
-    mem_free(alloc, l->items, l->cap * sizeof(*l->items));
+    if (l->cap)
+        mem_free(alloc, l->items - l->front, l->cap * sizeof(*l->items));
     *l = (struct catalog_list){ .items = NULL };
 }
 

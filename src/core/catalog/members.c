@@ -36,14 +36,11 @@ void catalog_add_consul_server_instance(struct catalog *c, struct catalog_agent 
     if (instance_of(c, a))
         return;
     struct catalog_service *s = catalog_find_or_add_service(c, a->ns, SPAN(CATALOG_MEMBERS));
-    struct catalog_instance *i = mem_zero(c->alloc, sizeof(*i));
-    *i = (struct catalog_instance){ .service = s,
-                                    .agent = a,
-                                    .tags = catalog_intern_tags(c, NULL, 0),
-                                    .address = a->address,
-                                    .port = a->member->port,
-                                    .passing = 1,
-                                    .warning = 1 };
+    struct catalog_instance *i = catalog_instance_new(c, a, s, SPAN(CATALOG_MEMBERS));
+    i->tags = catalog_intern_tags(c, NULL, 0);
+    i->address = a->address;
+    i->port = a->member->port;
+    i->passing = i->warning = 1;
     catalog_list_add(&a->instances, c->alloc, i, catalog_compare_by_id);
     catalog_list_add(&s->instances, c->alloc, i, catalog_compare_by_agent);
     catalog_list_add(&s->by_id, c->alloc, i, catalog_compare_by_id_and_agent);

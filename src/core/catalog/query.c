@@ -216,24 +216,6 @@ const struct catalog_agent *catalog_find_node_ignoring_case(const struct catalog
     return catalog_find_node(c, ns, name);
 }
 
-size_t catalog_find_instances_by_id(const struct catalog_agent *a, struct span id,
-                                    const struct catalog_instance *const **out)
-{
-    uint32_t low = 0, high = a->instances.n;
-    while (low < high) {
-        uint32_t middle = (low + high) / 2;
-        if (span_compare(catalog_instance_id(a->instances.items[middle]), id) < 0)
-            low = middle + 1;
-        else
-            high = middle;
-    }
-    uint32_t end = low;
-    while (end < a->instances.n && span_equal(catalog_instance_id(a->instances.items[end]), id))
-        end++;
-    *out = (const struct catalog_instance *const *)a->instances.items + low;
-    return end - low;
-}
-
 const struct catalog_instance *catalog_find_instance(const struct catalog_agent *a, struct span id)
 {
     const struct catalog_instance *const *all, *found = NULL;
