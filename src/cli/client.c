@@ -162,6 +162,8 @@ static long receive(struct client *c, struct buf *plain)
 /* The usual hints name connection options, which commands such as join do not have. */
 static void print_hint(const struct client *c, const char *why)
 {
+    if (connection_print_unused_context(c->options, why))
+        return;
     if (!c->options->of || !c->options->of->offline)
         cli_print_error_hint(why);
     else if (strcmp(c->options->of->name, "join") == 0)

@@ -160,6 +160,8 @@ static int resolve_current(struct options *o, struct arena *arena)
     int status = load_context(NULL, arena, &c);
     if (c && (!o->endpoint || covers(c, o->endpoint, arena)))
         apply_context(o, c);
+    else if (c && c->cacert && !connection_forces_tls(o))
+        o->unused_context = c->name;
     /* A damaged contexts file is reported, but does not stop a command that has an explicit
      * endpoint. */
     return o->endpoint && status == EXIT_REFUSED ? EXIT_DONE : status;
@@ -310,6 +312,7 @@ int connection_resolve_source_cluster(struct options *o, struct arena *arena)
     struct context *c = NULL;
     int status;
     o->context = NULL;
+    o->unused_context = NULL;
     o->is_source = true;
     o->insecure_given = o->insecure_skip_verify;
     if (strchr(o->endpoint, ':')) {
@@ -450,5 +453,18 @@ bool connection_print_other_members(const struct options *o, const char *why)
         return false;
     cli_error(EXIT_DONE, "the members of context %s are %s; name one that runs with --endpoint",
               o->context->name, members);
+    return true;
+}
+
+bool connection_print_unused_context(const struct options *o, const char *why)
+{
+    if (!o->unused_context || !(strstr(why, "speaks TLS here") || strstr(why, "or wants TLS") ||
+                                strstr(why, "certificate verify failed")))
+        return false;
+    cli_error(EXIT_DONE,
+              "context %s does not list this endpoint, so its CA and login were not used. For a "
+              "new member, add --context %s or run `confman login` again without --endpoint. For "
+              "another cluster, give --cacert FILE",
+              o->unused_context, o->unused_context);
     return true;
 }

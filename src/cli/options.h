@@ -35,6 +35,8 @@ struct options {
     bool insecure_given, timeout_given;
     const char *context_name;      /* the value of --context */
     const struct context *context; /* NULL if none applies */
+    /* The name of the current context, if it has TLS settings but does not list the endpoint. */
+    const char *unused_context;
     /* The endpoint that the user chose, under which the stored login is found. Keep it when copying
      * the options to contact another member of the same cluster. For another cluster, use
      * connection_resolve_source_cluster. */

@@ -501,6 +501,13 @@ class Plans(DirectoryTest):
         self.assertEqual(self.plan()["warnings"], [])
         self.cli("apply", "tree")
 
+    def test_an_export_with_undeclared_parents_validates_without_a_warning(self):
+        self.set("host", "b", "base")
+        self.cli("environment", "set", "prod", "--parent", "default")
+        self.cli("environment", "set", "eu", "--parent", "base")
+        self.cli("export", "--dir", "fresh")
+        self.assertNotIn("warning", self.refused("validate", "fresh", status=0))
+
     def test_a_parent_in_use_is_not_deleted(self):
         self.write(environments={"base": {}, "eu": {"parent": "base"}, "prod": {"parent": "eu"}})
         self.cli("apply", "tree")

@@ -127,6 +127,19 @@ class TimelineTest(ServerTest):
                 seen += page["items"]
             self.assertEqual(seen, whole)
 
+    def test_a_key_never_becomes_an_option_of_the_undo_command(self):
+        curl(self.node.url + "/v1/config/--prefix", "-X", "PUT", "-d", '{"value": 1}')
+        out = self.run_cli("timeline", "--limit", "1")
+        self.assertIn("default/--prefix created", out)
+        self.assertNotIn("undo:", out)
+
+    def test_advice_for_undoing_a_large_change(self):
+        prefix = self.name("large")
+        changes = [{"key": "%s/%d" % (prefix, i), "value": 1} for i in range(21)]
+        done = curl(self.node.url + "/v1/txn", "-d", json.dumps({"changes": changes}))
+        self.assertIn("back to revision %d" % (json.loads(done.body)["revision"] - 1),
+                      self.run_cli("timeline", prefix))
+
     def test_command(self):
         odd = self.name("it's $HOME")
         self.run_cli("config", "set", odd, "x")

@@ -74,14 +74,21 @@ static void append_shell_word(const char *text, struct buf *out)
     buf_u8(out, '\'');
 }
 
-/* False if a key contains control characters, which cannot be copied from a terminal. */
+/* False if a key contains control characters, which cannot be copied from a terminal, or if it
+ * could be read as an option. */
 static bool can_be_typed(const json_t *keys)
 {
     size_t i;
     json_t *key;
-    json_array_foreach(keys, i,
-                       key) for (const char *s = json_string_value(key); s && *s;
-                                 s++) if ((unsigned char)*s < ' ' || *s == 127) return false;
+    json_array_foreach(keys, i, key)
+    {
+        const char *s = json_string_value(key);
+        if (!s || s[0] == '-')
+            return false;
+        for (; *s; s++)
+            if ((unsigned char)*s < ' ' || *s == 127)
+                return false;
+    }
     return true;
 }
 
@@ -107,6 +114,19 @@ static void add_undo(struct table *t, const json_t *undo)
     table_end_row(t, NULL);
 }
 
+/* For an event with too many changes to list their keys. */
+static void add_undo_advice(struct table *t, const json_t *e)
+{
+    const char *kind = jsonr_get_string(json_array_get(json_object_get(e, "changes"), 0), "kind");
+    if (strcmp(kind, "config") != 0 && strcmp(kind, "flag") != 0)
+        return;
+    table_add_bytes_cell(t, SPAN_NONE);
+    table_add_cell(t,
+                   "to undo it, see confman batch list, or roll its prefix back to revision %lld",
+                   jsonr_get_integer(e, "revision") - 1);
+    table_end_row(t, NULL);
+}
+
 static void add_event(struct table *t, const json_t *e)
 {
     json_t *c;
@@ -123,6 +143,7 @@ static void add_event(struct table *t, const json_t *e)
         table_add_bytes_cell(t, SPAN_NONE);
         table_add_cell(t, "and %lld more", jsonr_get_integer(e, "more"));
         table_end_row(t, NULL);
+        add_undo_advice(t, e);
     }
     add_undo(t, json_object_get(e, "undo"));
 }

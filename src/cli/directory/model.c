@@ -50,18 +50,19 @@ static bool defines_objects_in(const struct run *r, struct span name)
 
 /* Warns about a parent environment that is not declared. That is valid, but may be a typing error
  * that leaves nothing to inherit. Without a server connection, also warns if the directory owns the
- * parent, because apply might have to delete it. */
+ * parent, because apply might have to delete it. The environment default and those with configs
+ * are often undeclared, as in an export. */
 static void check_parent(struct model *m, const struct object *x, struct span parent)
 {
     struct run *r = m->run;
     const char *problem;
-    if (!parent.len || find_environment(m, parent))
+    if (!parent.len || find_environment(m, parent) || span_is(parent, "default") ||
+        defines_objects_in(r, parent))
         return;
     if (!r->client && directory_manages_object(r, KIND(ENVIRONMENT), parent))
         problem =
             "is owned but not declared; if the cluster declares it, apply refuses to delete it";
-    else if (r->knows_environments && !objects_find(&r->environments, KIND(ENVIRONMENT), parent) &&
-             !defines_objects_in(r, parent))
+    else if (r->knows_environments && !objects_find(&r->environments, KIND(ENVIRONMENT), parent))
         problem = "is not declared and has no configs";
     else
         return;
