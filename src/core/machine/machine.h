@@ -32,7 +32,7 @@
  * guessing. The number is the version of the peer protocol that came with it: a release has one for
  * both. Only tests build others (make DEFINES=...). */
 #ifndef MACHINE_LEVEL
-#define MACHINE_LEVEL 22
+#define MACHINE_LEVEL 23
 #endif
 enum {
     MACHINE_LEVEL_FIRST = 3,       /* of a state that tells none: before there were levels */

@@ -92,6 +92,7 @@ const struct subsystem identity_subsystem = { .name = "identity",
                                               .installed = installed,
                                               .iteration = on_iteration,
                                               .tick = on_tick,
+                                              .frame = token_use_on_frame,
                                               .measure = measure };
 
 int64_t login_token_ttl_ms(const struct node *n)

@@ -141,7 +141,7 @@ static enum err authenticate_simple(struct call *call, struct span said)
     token_hash(letters, hash);
     struct proof *p = token_cache_find(&n->state.identity->logins.simple, hash, now);
     if (p && p->number == index) {
-        p->until_ms = now + n->state.identity->logins.ttl_ms;
+        token_record_use(n, p);
         return accept_cached(call, said, p, auth_revision(n->machine.auth));
     }
     return reject_unknown_token(call, index);

@@ -102,6 +102,10 @@ enum err login_check_forwarded_author(struct node *n, const struct request *r);
 bool login_resume_waiting_calls(struct node *n);
 void login_tick(struct node *n);
 
+/* Restarts a simple token's idle time, here and at the other members. */
+void token_record_use(struct node *n, struct proof *p);
+bool token_use_on_frame(struct node *n, uint64_t from, const struct peer_frame *f);
+
 /* Returns in *user the owner of the Vault token string, or ERR_AUTH_TOKEN if the token is not
  * valid. */
 enum err client_token_authenticate(struct node *n, struct span text, struct span *user,

@@ -104,7 +104,7 @@ void token_cache_add(struct tokens *t, const uint8_t hash[TOKEN_HASH], struct sp
     struct proof *p = mem_zero(t->alloc, sizeof(*p));
     p->who = principal_new(t->alloc, user);
     p->number = number;
-    p->until_ms = until_ms;
+    p->until_ms = p->shared_until_ms = until_ms;
     memcpy(p->hash, hash, TOKEN_HASH);
     map_set(&t->by_hash, slot_of(hash), p);
     link_newest(t, p);

@@ -39,6 +39,7 @@ struct proof {
     struct principal *who;
     uint64_t number; /* log index for a simple token, otherwise the auth revision */
     int64_t until_ms;
+    int64_t shared_until_ms; /* when the other members expire this simple token */
     uint8_t hash[TOKEN_HASH];
 };
 
