@@ -48,6 +48,8 @@ SERVERS = {
     "leak.md": ["--audit-log", "audit.log", "--seal-key-file", "seal.key"],
     "consul.md": ["--listen-consul", "127.0.0.1:8500"],
 }
+# These pages name version numbers, which the data of "First steps" must not change.
+AFTER_FIRST_STEPS = ("secrets.md", "history.md")
 RUN_HERE = ("sh", "sh refused", "sh streams")
 TUTORIALS = ("README.md", "docs/start/start.md", "docs/start/production.md",
              "docs/start/install.md", "docs/start/sdks.md", "docs/runbooks/")
@@ -270,7 +272,10 @@ class Page:
 
     def __init__(self, path):
         self.name = os.path.basename(path)
-        self.blocks = [(mark.split(), body) for mark, body in FENCE.findall(text_of(path))
+        text = text_of(path)
+        if self.name in AFTER_FIRST_STEPS:
+            text = text_of(os.path.join(DOCS, "start/start.md")) + text
+        self.blocks = [(mark.split(), body) for mark, body in FENCE.findall(text)
                        if mark in RUN_HERE]
         self.wrong = []
         self.consul = "127.0.0.1:%d" % free_port()
