@@ -1,7 +1,11 @@
 """A member that crashes and restarts without a quorum serves the state that it had before."""
 import contextlib
+import http.client
 import json
+import os
+import select
 import subprocess
+import time
 import unittest
 
 import pytest
@@ -56,3 +60,43 @@ class RestartWithoutQuorumTest(unittest.TestCase):
         self.restart_alone()
         answer = self.ask("POST", "register", {"service": "web", "port": 80}, self.key)
         self.assertEqual(answer.status, 200)
+
+
+@confman_only
+@pytest.mark.check
+class SlowStartTest(unittest.TestCase):
+    def test_a_slow_start_is_not_a_partition(self) -> None:
+        cluster = self.enterContext(Cluster(3, args=ARGS))
+        leader, member = cluster.leader(), cluster.followers()[0]
+        pipe = os.path.join(member.folder, "pipe")
+        os.mkfifo(pipe)
+        member.args += ["--oidc-issuers-file", pipe]
+
+        def serves_lookups(link: http.client.HTTPConnection) -> bool:
+            with contextlib.suppress(ConnectionError), contextlib.closing(link):
+                link.request("GET", "/eureka/apps")
+                return link.getresponse().status == 200
+            return False
+
+        def first_heartbeat(name: str) -> int:
+            member.stop()
+            instance = dict(instanceId=name, app="WEB", hostName="localhost", ipAddr="127.0.0.1",
+                            dataCenterInfo=dict(name="MyOwn"))
+            answer = curl("http://%s/eureka/apps/WEB" % leader.endpoint,
+                          "-H", "Content-Type: application/json",
+                          body=json.dumps(dict(instance=instance)).encode())
+            self.assertEqual(answer.status, 204)
+            member.start()
+            with open(pipe, "wb") as issuers:   # The start blocks until the pipe is closed.
+                time.sleep(1.1)
+                issuers.write(b"{}")
+                leader.pause()      # The request must arrive before the leader's entries.
+            with contextlib.closing(http.client.HTTPConnection(member.endpoint)) as link:
+                wait_until(lambda: serves_lookups(link), 30, "the member has started")
+                link.request("PUT", "/eureka/apps/WEB/" + name)
+                select.select([link.sock], [], [], 0.1)
+                leader.resume()
+                return link.getresponse().status
+
+        # On a busy machine, the member may need longer to catch up than the request waits.
+        self.assertIn(200, map(first_heartbeat, "abc"))

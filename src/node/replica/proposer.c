@@ -660,6 +660,19 @@ void proposer_on_checkpoint_installed(struct node *n)
     node_request_loop_iteration(n);
 }
 
+/* A member cannot hear from the leader while it loads its state and replays its log. If that time
+ * counted as time without a leader, a slow start would look like a partition, and the first
+ * requests would be answered from the old state without waiting for a read index. */
+static void exclude_startup_from_leaderless_time(struct node *n)
+{
+    struct replica *r = n->state.replica;
+    if (r->log_replayed)
+        return;
+    r->log_replayed = n->machine.applied_index >= r->stored_commit;
+    if (r->cluster.leaderless_ms)
+        r->cluster.leaderless_ms = loop_clock_us() / 1000;
+}
+
 /* Starts the disk write before applying, so that the two overlap. Applying may propose more
  * commands, hence the second submit. */
 void proposer_process_pending(struct node *n)
@@ -667,6 +680,7 @@ void proposer_process_pending(struct node *n)
     submit(n);
     start_disk_write(n);
     apply_committed_entries(n);
+    exclude_startup_from_leaderless_time(n);
     schedule_commit_record(n);
     leasing_retry_renewals(n);
     submit(n);

@@ -150,6 +150,7 @@ struct replica {
     struct buf records; /* log records waiting for the disk */
     uint64_t records_last, records_number;
     uint64_t stored_commit;       /* index up to which a restart applies the log without a leader */
+    bool log_replayed;            /* the log has been applied up to stored_commit */
     struct worker *disk, *writer; /* the threads that write the log and the checkpoints */
     struct disk_job disk_job;
     bool disk_busy;
