@@ -62,7 +62,8 @@ bool crypto_rsa_oaep(const struct crypto_key_type *t, struct span key, bool encr
 /* The next two functions convert between a private key and its components as decimal numbers: x, y,
  * d for ECDSA; n, e, d, p, q, dp, dq, qinv for RSA. */
 enum { CRYPTO_NUMBERS_MAX = 8 };
-bool crypto_get_key_component(const struct crypto_key_type *t, struct span key, size_t index,
-                              struct buf *out);
+/* Writes `form` with each # replaced by the next component. */
+bool crypto_format_key_components(const struct crypto_key_type *t, struct span key,
+                                  const char *form, struct buf *out);
 bool crypto_key_from_components(const struct crypto_key_type *t, const char *const *numbers,
                                 struct buf *out);

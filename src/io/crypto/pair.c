@@ -196,13 +196,10 @@ static const char *const rsa_numbers[CRYPTO_NUMBERS_MAX] = { "n",
                                                              "rsa-exponent2",
                                                              "rsa-coefficient1" };
 
-bool crypto_get_key_component(const struct crypto_key_type *t, struct span key, size_t which,
-                              struct buf *out)
+static bool write_component(EVP_PKEY *pkey, const char *name, struct buf *out)
 {
-    const char *const *names = t->family == CRYPTO_RSA ? rsa_numbers : ec_numbers;
-    EVP_PKEY *pkey = load_key(t, key);
     BIGNUM *number = NULL;
-    bool good = pkey && EVP_PKEY_get_bn_param(pkey, names[which], &number) == 1;
+    bool good = EVP_PKEY_get_bn_param(pkey, name, &number) == 1;
     if (good) {
         char *text = BN_bn2dec(number);
         CHECK(text != NULL);
@@ -210,6 +207,20 @@ bool crypto_get_key_component(const struct crypto_key_type *t, struct span key, 
         OPENSSL_clear_free(text, strlen(text));
     }
     BN_clear_free(number);
+    return good;
+}
+
+bool crypto_format_key_components(const struct crypto_key_type *t, struct span key,
+                                  const char *form, struct buf *out)
+{
+    const char *const *names = t->family == CRYPTO_RSA ? rsa_numbers : ec_numbers;
+    EVP_PKEY *pkey = load_key(t, key);
+    bool good = pkey != NULL;
+    for (; good && *form; form++)
+        if (*form == '#')
+            good = write_component(pkey, *names++, out);
+        else
+            buf_u8(out, (uint8_t)*form);
     return finish(pkey, NULL, good);
 }
 

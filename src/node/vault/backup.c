@@ -86,11 +86,8 @@ static void write_numbers(struct vault_work *w, const struct crypto_key_type *ty
                            ? ",\"ec_x\":#,\"ec_y\":#,\"ec_d\":#"
                            : ",\"rsa_key\":{\"N\":#,\"E\":#,\"D\":#,\"Primes\":[#,#],"
                              "\"Precomputed\":{\"Dp\":#,\"Dq\":#,\"Qinv\":#}}";
-    for (size_t which = 0; *form; form++)
-        if (*form != '#')
-            buf_u8(b, (uint8_t)*form);
-        else if (!crypto_get_key_component(type, key, which++, b))
-            vault_check_err(w, ERR_CORRUPT);
+    if (!crypto_format_key_components(type, key, form, b))
+        vault_check_err(w, ERR_CORRUPT);
 }
 
 static const char *encode_version(struct vault_work *w, const struct vault_key *k,
