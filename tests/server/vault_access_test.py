@@ -34,6 +34,9 @@ def rule(path, *capabilities):
 
 @confman_only
 class Case(unittest.TestCase):
+    root: Confman
+    nobody: Client
+
     @classmethod
     def setUpClass(cls):
         cls.root = Confman()
@@ -148,6 +151,29 @@ class TokenTest(Case):
         self.assertEqual(self.successes(limited, "GET", SELF), 3)
         role = self.root.approle("few", policies="app", secret_id_num_uses=4)
         self.assertEqual(self.successes(self.nobody, "PUT", "auth/approle/login", role), 4)
+
+    def test_a_rate_limited_request_is_no_use_of_the_token(self) -> None:
+        def limited_token() -> Client | None:
+            once = self.root.login("token/create", num_uses=1, policies=["app"])
+            return once if once.status("secret/data/app/a") == 429 else None
+        self.root.native("PUT", "quotas/prefix/confman/secret/", rate=1, burst=1)
+        once = wait_until(limited_token, 30, "a request is rate limited")
+        self.root.native("DELETE", "quotas/prefix/confman/secret/")
+        self.assertEqual(self.successes(once, "GET", "secret/data/app/a"), 1)
+
+    def test_other_failed_requests_are_uses_of_the_token(self) -> None:
+        for path in "secret/data/other", "secret/data/app/absent", "no/such/route":
+            once = self.root.login("token/create", num_uses=1, policies=["app"])
+            self.assertIn(once.status(path), (403, 404))
+            self.assertEqual(once.status("secret/data/app/a"), 403, path)
+
+    def test_a_login_over_the_quota_is_no_use_of_the_secret_id(self) -> None:
+        role = self.root.approle("once", policies="app", secret_id_num_uses=1)
+        self.root.native("PUT", "quotas/prefix/confman/", max_bytes=1)
+        status = self.nobody.ask("PUT", "auth/approle/login", role)[0]
+        self.root.native("DELETE", "quotas/prefix/confman/")
+        self.assertEqual(status, 507)
+        self.assertEqual(self.successes(self.nobody, "PUT", "auth/approle/login", role), 1)
 
     def test_a_response_is_unwrapped_once(self):
         self.root.write("secret/data/w", data=dict(k="in clear"))

@@ -154,6 +154,7 @@ bool vault_authenticate(struct vault_work *w)
     struct bearer_token *t = &w->caller.token;
     if (w->used)
         return true;
+    w->has_use_limit = false;
     if (!(access & VAULT_LOCAL))
         w->unproven = authenticate(w);
     if (access & VAULT_OPEN) {
@@ -171,10 +172,17 @@ bool vault_authenticate(struct vault_work *w)
      * pipeline could not check this earlier, because it did not know the token's user. */
     if (w->caller.key.len && w->pipeline.credential_error == ERR_REGION_DISTRUST)
         return deny(w, ERR_REGION_DISTRUST);
-    if (!t->uses)
+    w->has_use_limit = t->uses != 0;
+    return true;
+}
+
+/* The decremented use count is written before the handler runs, so that two requests cannot share
+ * the last use. */
+bool vault_count_token_use(struct vault_work *w)
+{
+    struct bearer_token *t = &w->caller.token;
+    if (!w->has_use_limit || w->used)
         return true;
-    /* The decremented use count is written first, so that two requests cannot share the last
-     * use. */
     struct bearer_token left = *t;
     left.expires_ms = --left.uses ? left.expires_ms : 1;
     t->uses = left.uses ? left.uses : -1;
@@ -440,7 +448,7 @@ bool vault_authorize(struct vault_work *w, json_t *given)
         if (vault_is_root(w, &w->caller.token))
             w->by_policy = w->sudo = true;
         else if (!vault_is_allowed(w, given))
-            return deny(w, ERR_PERMISSION_DENIED);
+            return vault_count_token_use(w) && deny(w, ERR_PERMISSION_DENIED);
         /* Copy the caller's identity to the pipeline request again. vault_is_allowed may have
          * changed it, because a Vault policy can allow a request that the user's roles do not. */
         call_adopt_login_identity(&w->pipeline);
@@ -449,7 +457,10 @@ bool vault_authorize(struct vault_work *w, json_t *given)
     if (w->key && w->request.method == VAULT_LIST && w->names.name[0])
         /* A LIST is rate-limited by the prefix of the folder's keys, so append a slash. */
         w->resource.key = span_text(VAULT_TEXT(w, "%s/", w->key));
-    return !is_metered(w->route) || vault_check_err(w, call_apply_rate_limits(&w->pipeline));
+    /* Clients retry a rate-limited request, so it must not count as a use of the token. */
+    if (is_metered(w->route) && !vault_check_err(w, call_apply_rate_limits(&w->pipeline)))
+        return false;
+    return vault_count_token_use(w);
 }
 
 const struct vault_match *vault_match_request_to_policies(struct vault_work *w)

@@ -581,6 +581,20 @@ static bool log_in(struct vault_work *w, const struct role *r, json_t *id)
     return vault_login(w, &l);
 }
 
+/* Plans the login's token and discards it. Refuses the login if the token could not be stored. */
+static bool check_token_fits(struct vault_work *w, const struct role *r, json_t *id)
+{
+    struct vault_login l = describe_login(w, r, id);
+    l.dry_run = true;
+    CHECK(!w->txn->n_compares && !w->txn->n_ops);
+    if (!vault_login(w, &l))
+        return false;
+    struct request write = txn_to_request(w->txn, true);
+    enum err e = replica_dry_run(w->node, &write);
+    w->txn->n_compares = w->txn->n_ops = 0;
+    return vault_check_err(w, e);
+}
+
 bool vault_preview_approle_token(struct vault_work *w, const char *name, struct bearer_token *t)
 {
     struct role r = load_role(w, name);
@@ -614,6 +628,7 @@ bool vault_on_approle_login(struct vault_work *w)
     if (jsonr_get_bool(r.record, "as_user") && auth_enabled(auth) &&
         !auth_who(auth, span_text(r.name)))
         return refuse_login(w, "there is no user of the role's name");
-    return jsonr_get_integer(id, "secret_id_num_uses") ? consume_use(w, &r, hash, id)
-                                                       : log_in(w, &r, id);
+    if (!jsonr_get_integer(id, "secret_id_num_uses"))
+        return log_in(w, &r, id);
+    return check_token_fits(w, &r, id) && consume_use(w, &r, hash, id);
 }

@@ -155,6 +155,20 @@ static bool check_final_slash(struct vault_work *w)
     return !w->request.folder || !removes || VAULT_BAD(w, "cannot delete a path ending in '/'");
 }
 
+/* Login and token creation are refused on the native listener. Otherwise a short-lived session
+ * could obtain a long-lived token, even on a server without --vault-listen. */
+static bool needs_vault_listener(const struct vault_work *w)
+{
+    return w->request.native && w->route->access & (VAULT_OPEN | VAULT_USER);
+}
+
+static bool respond_without_handler(struct vault_work *w, enum err e)
+{
+    if (e == ERR_OK && needs_vault_listener(w))
+        return VAULT_FAIL(w, 404, "this route is served at the address of --vault-listen only");
+    return respond_no_route(w, e);
+}
+
 static bool dispatch_request(struct vault_work *w)
 {
     const struct vault_route *judged = w->route;
@@ -167,12 +181,8 @@ static bool dispatch_request(struct vault_work *w)
     bool authorizes = !w->judged || !(w->begun || w->route->access & VAULT_OPEN);
     if (authorizes && !vault_authenticate(w))
         return false;
-    /* Login and token creation are refused on the native listener. Otherwise a short-lived session
-     * could obtain a long-lived token, even on a server without --vault-listen. */
-    if (e == ERR_OK && w->request.native && w->route->access & (VAULT_OPEN | VAULT_USER))
-        return VAULT_FAIL(w, 404, "this route is served at the address of --vault-listen only");
-    if (e != ERR_OK || w->request.help)
-        return respond_no_route(w, e);
+    if (e != ERR_OK || w->request.help || needs_vault_listener(w))
+        return vault_count_token_use(w) && respond_without_handler(w, e);
     json_t *given = w->given = vault_autorelease(
         w, vault_parse_params(&w->call->http, w->request.method, w->route, w->arena, &why));
     vault_drop_params_duplicated_in_url(given, w->route, w->mount.path, w->names.name);

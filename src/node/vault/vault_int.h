@@ -98,6 +98,7 @@ struct vault_work {
     struct bearer_origin origin;
     enum err unproven; /* why authentication failed, or ERR_OK */
     bool judged, used;
+    bool has_use_limit; /* the route needs a token, and the token has num_uses */
     /* True once an authorized request has made an intermediate write; it is then not authorized
      * again. */
     bool begun;
@@ -250,7 +251,11 @@ const char *vault_mount_prefix(struct vault_work *w, const struct vault_mount *m
 
 /* ---- access.c: authentication, and authorization by policies and roles ---- */
 
-bool vault_authenticate(struct vault_work *w); /* authenticates the caller; counts one token use */
+bool vault_authenticate(struct vault_work *w);
+/* Counts the request against the token's num_uses, once. Returns false if that needs a write, after
+ * which the request runs again. */
+bool vault_count_token_use(struct vault_work *w);
+/* Checks permissions and rate limits, and counts the use of the token. */
 bool vault_authorize(struct vault_work *w, json_t *given);
 /* True if the policies or roles of the caller's token allow the request. Does not fail it. */
 bool vault_is_allowed(struct vault_work *w, json_t *given);
@@ -336,6 +341,7 @@ struct vault_login {
     const char *user;    /* if set, the token gets this user's roles instead of policies */
     json_t *networks;    /* overrides the role's bound CIDRs */
     bool by_password;    /* the token is revoked when the user's password changes */
+    bool dry_run;        /* the token is only planned, and the caller is not logged in */
 };
 bool vault_login(struct vault_work *w, const struct vault_login *l);
 /* These two fill in the identity and policies of the token that a login would get. The second
