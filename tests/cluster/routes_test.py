@@ -343,6 +343,23 @@ class Routes(unittest.TestCase):
                         "is limited" if exempt else "is not limited")
         self.report("rate limit")
 
+    def test_reads_count_against_the_reserved_prefix(self) -> None:
+        path = "/v1/quotas/prefix/confman/"
+        for one in ROWS:
+            if routes.writes(one) or one in routes.NOT_RATE_LIMITED or one in routes.NO_PREFIX:
+                continue
+            words = self.prepare(one)
+            user = "write" if one.protocol == "rest" and "write" in one.may else "root"
+            self.client.root("PUT", path, dict(rate=1, burst=1))
+            start, served = time.monotonic(), 0
+            while self.request(one, user, words).verdict != LIMITED:
+                served += 1
+                if served > 1 + time.monotonic() - start:
+                    self.expect(one, False, "is not limited")
+                    break
+            self.client.root("DELETE", path)
+        self.report("rate limit of a prefix")
+
     def test_rate_limit_of_dns(self):
         self.client.root("PUT", "/v1/quotas/user/dns", dict(rate=1, burst=1))
         self.addCleanup(self.client.root, "DELETE", "/v1/quotas/user/dns")

@@ -736,6 +736,14 @@ NOT_RATE_LIMITED = Selection(
            "AGENT_(SELF|MEMBERS|VERSION)",
     eureka="RENEW", health=".*")
 
+# Reads that count against no limit on confman/: those of plain keys, and those that quotas.md
+# limits only by user.
+NO_PREFIX = Selection(
+    etcd=".*", xds=".*", rest="KEYS? REGIONS_ACTION FIGURES SUBSCRIBE CAN_I",
+    vault="(INIT|HA|REMOUNT)_STATUS UI_MOUNTS? REPLICATION AUDIT REKEY PLUGINS .*RANDOM .*HASH "
+          "AUTHS? .*_TUNE .*POLIC(Y|IES) PASSWORD CAPABILITIES.* .*LOOKUP TOKEN_SELF ACCESSORS "
+          "CUBBYHOLE (JWT|KUBERNETES)_CONFIG TRANSIT_CACHE")
+
 # These are counted only if they change the status of a check.
 HEARTBEATS = Selection(consul="CHECK_(PASS|WARN|FAIL|UPDATE)")
 

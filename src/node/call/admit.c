@@ -234,13 +234,58 @@ enum err admit_check_rate_limit(struct call *call, struct span user, const struc
                                    : limit_take(n->machine.limit, user, keys, n_keys, now_ms));
 }
 
+/* Returns the prefix that a REST read scans, if its request names no keys because its results are
+ * authorized one by one. Otherwise returns an empty span. */
+static struct span scanned_prefix(const struct call *call)
+{
+    if (!call->rest || !http_method_in_list("GET, HEAD", call->http.method))
+        return SPAN_NONE;
+    switch (call->rest->route) {
+    case ROUTE_DRAFTS:
+    case ROUTE_DRAFT:
+        return keys_prefix(KEYS_DRAFT);
+    case ROUTE_BATCHES:
+    case ROUTE_BATCH:
+        return keys_prefix(KEYS_BATCH);
+    case ROUTE_ROLLOUTS:
+    case ROUTE_ROLLOUT:
+    case ROUTE_ROLLOUT_CLIENTS:
+        return keys_prefix(KEYS_ROLLOUT);
+    case ROUTE_CONFLICTS:
+    case ROUTE_CONFLICT:
+        return keys_prefix(KEYS_CONFLICT);
+    case ROUTE_TIMELINE:
+    case ROUTE_SEARCH:
+    case ROUTE_MESH:
+    case ROUTE_MESH_EXPLAIN:
+        return KEYS_RESERVED;
+    default:
+        return SPAN_NONE;
+    }
+}
+
+static bool may_read_below(struct node *n, struct span user, struct span prefix)
+{
+    const struct kv_range all = { .key = prefix, .range_end = kv_prefix_end(prefix, &n->turn) };
+    return authorize_user_for_resource(n, user, call_key_resource(CALL_READ, prefix)) == ERR_OK ||
+           may_read_part(n, user, &all);
+}
+
 enum err admit_key_access(struct call *call, struct span user, const struct span *keys,
                           size_t n_keys)
 {
-    if (!replica_is_backlogged(call->node))
+    struct node *n = call->node;
+    if (replica_is_backlogged(n)) {
+        n->metrics.requests_overloaded++;
+        return ERR_TOO_MANY_REQUESTS;
+    }
+    struct span prefix = limit_rates(n->machine.limit) ? scanned_prefix(call) : SPAN_NONE;
+    if (!prefix.len || !may_read_below(n, user, KEYS_RESERVED))
         return admit_check_rate_limit(call, user, keys, n_keys);
-    call->node->metrics.requests_overloaded++;
-    return ERR_TOO_MANY_REQUESTS;
+    /* Most users see a draft, for example, through their permission on its configs. */
+    if (!may_read_below(n, user, prefix))
+        prefix = KEYS_RESERVED;
+    return admit_check_rate_limit(call, user, &prefix, 1);
 }
 
 enum err call_admit_stream(struct call *call, const struct request *r)

@@ -182,8 +182,10 @@ static void write_start(struct request_state *a)
     const char *why =
         rollout_build_start_txn(&a->ask->start, n->machine.kv, &call->arena, &request.txn);
     enum err e = why ? ERR_ROLLOUT_INVALID : request_check(&request, &n->turn);
+    /* Admission has counted the call against the limit of the empty prefix. */
+    const struct request counted = { .type = REQUEST_RANGE };
     if (e == ERR_OK)
-        e = call_rate_limit_write(&a->request, NULL, &request);
+        e = call_rate_limit_write(&a->request, &counted, &request);
     request.auth_revision = REQUEST_BY_NODE;
     a->ask->id = r->id;
     if (e != ERR_OK)
