@@ -122,8 +122,24 @@ char *arena_text(struct arena *a, struct span s)
     return p;
 }
 
+/* Turns the buffer's memory into a full block. A copy would need as many new pages again, and page
+ * faults cost more than moving the bytes behind the block's header. */
+static struct span adopt(struct arena *a, struct buf *b)
+{
+    size_t len = b->len, size = (len + ALIGN - 1) & ~(size_t)(ALIGN - 1);
+    struct arena_block *block = mem_resize(a->alloc, b->data, b->cap, sizeof(*block) + size);
+    memmove(block->data, block, len);
+    block->next = a->block;
+    block->size = a->size = a->used = size;
+    a->block = block;
+    buf_open(b, b->alloc);
+    return span_of(block->data, len);
+}
+
 struct span arena_take(struct arena *a, struct buf *b)
 {
+    if (b->len > BLOCK_MAX && b->alloc == a->alloc && !a->alloc->wipes)
+        return adopt(a, b);
     struct span copy = arena_copy(a, buf_all(b));
     buf_close(b);
     return copy;

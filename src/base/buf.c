@@ -54,7 +54,7 @@ void buf_consume(struct buf *b, size_t n)
         memmove(b->data, b->data + n, b->len);
 }
 
-void buf_text(struct buf *b, const char *text)
+inline void buf_text(struct buf *b, const char *text)
 {
     buf_put(b, text, strlen(text));
 }
@@ -105,10 +105,11 @@ void buf_vformat(struct buf *b, const char *format, va_list args)
 {
     va_list again;
     va_copy(again, args);
-    int n = vsnprintf(NULL, 0, format, args);
+    size_t room = b->cap - b->len;
+    int n = vsnprintf(room ? (char *)b->data + b->len : NULL, room, format, args);
     CHECK(n >= 0);
-    buf_room(b, (size_t)n + 1);
-    vsnprintf((char *)b->data + b->len, (size_t)n + 1, format, again);
+    if ((size_t)n >= room)
+        vsnprintf((char *)buf_room(b, (size_t)n + 1), (size_t)n + 1, format, again);
     b->len += (size_t)n;
     va_end(again);
 }

@@ -25,7 +25,9 @@ static bool expand_value(struct resolving *r, const struct frame *at, struct fou
 
 bool resolve_has_references(struct span value)
 {
-    return value.len > 2 && memmem(value.data, value.len, "${", 2) != NULL;
+    /* Most values have no dollar sign, and memchr is many times faster than memmem. */
+    return value.len > 2 && memchr(value.data, '$', value.len) &&
+           memmem(value.data, value.len, "${", 2) != NULL;
 }
 
 /* ---- errors ---- */

@@ -207,3 +207,29 @@ TEST(jdoc_getters_accept_any_value)
     arena_close(&arena);
     EXPECT(heap.used == 0);
 }
+
+TEST(jdoc_reads_large_containers_between_other_values)
+{
+    enum { N = 32768 };
+    struct buf b;
+    open_arena();
+    buf_open(&b, &heap);
+    for (int k = 0; k < 3; k++) {
+        buf_text(&b, k ? ",{" : "[{");
+        for (int i = 0; i < N; i++)
+            buf_format(&b, "\"%d\":[%d]%c", i, i, i + 1 < N ? ',' : '}');
+    }
+    buf_text(&b, ",7]");
+    const struct jdoc *all = doc(arena_take_text(&arena, &b));
+    EXPECT(all && all->n == 4 && span_is(all->items[3].text, "7"));
+    for (const struct jdoc *object = all->items; object < all->items + 3; object++) {
+        EXPECT(object->n == N && object->parent == all);
+        for (const struct jdoc *v = object->items; v < object->items + N; v++)
+            EXPECT(v->parent == object && v->items->parent == v &&
+                   jdoc_member(object, v->items->text) == v);
+    }
+    arena_reset(&arena);
+    EXPECT(doc("[1]"));
+    arena_close(&arena);
+    EXPECT(heap.used == 0);
+}

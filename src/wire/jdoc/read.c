@@ -220,17 +220,38 @@ static void adopt(struct jdoc *parent)
         parent->items[i].parent = parent;
 }
 
+/* Moves the open children from base on into the arena, with index_bytes of room behind them. If
+ * they are many and take most of the stack, the arena takes over the stack's memory, and the other
+ * open children are copied instead. */
+static struct jdoc *take_children(struct reading *r, size_t base, size_t index_bytes)
+{
+    enum { MANY = 20000 };
+    const size_t n = r->open.n - base, size = sizeof(struct jdoc);
+    struct jdoc *stack = r->open.items;
+    r->open.n = base;
+    if (n < MANY || n < base) {
+        struct jdoc *items = arena_alloc(r->arena, n * size + index_bytes);
+        return n ? memcpy(items, stack + base, n * size) : items;
+    }
+    struct buf b = { .data = (uint8_t *)stack,
+                     .len = (base + n) * size,
+                     .cap = r->open.cap * size,
+                     .alloc = r->arena->alloc };
+    r->open.items = base ? memcpy(mem_alloc(b.alloc, base * size), stack, base * size) : NULL;
+    r->open.cap = base;
+    buf_room(&b, index_bytes);
+    b.len += index_bytes;
+    return (struct jdoc *)(uintptr_t)arena_take(r->arena, &b).data + base;
+}
+
 /* The open children from base on are out's; they move to where they stay. */
 static bool close_container(struct reading *r, size_t base, struct jdoc *out)
 {
     size_t n = r->open.n - base;
     out->n = (uint32_t)n;
     size_t index_bytes = out->type == JDOC_OBJECT ? n * sizeof(uint32_t) : 0;
-    out->items = arena_alloc(r->arena, n * sizeof(struct jdoc) + index_bytes);
+    out->items = take_children(r, base, index_bytes);
     out->zero = 0;
-    if (n)
-        memcpy(out->items, r->open.items + base, n * sizeof(struct jdoc));
-    r->open.n = base;
     for (size_t i = 0; i < n; i++) {
         struct jdoc *child = &out->items[i];
         child->place = (uint32_t)i;

@@ -158,8 +158,20 @@ static size_t xml_char_length(struct span s)
     return n && is_character(c) ? n : 0;
 }
 
+static bool is_plain_ascii(uint8_t c)
+{
+    return c >= ' ' && c < 0x7f && c != '&' && c != '<' && c != '>' && c != '"';
+}
+
 void xml_write_text(struct span s, struct buf *out)
 {
+    size_t plain = 0;
+    while (plain < s.len && is_plain_ascii(s.data[plain]))
+        plain++;
+    if (plain) {
+        buf_put(out, s.data, plain);
+        s = span_from(s, plain);
+    }
     while (s.len) {
         size_t n = xml_char_length(s);
         const char *name = s.data[0] == '&'   ? "&amp;"
