@@ -126,10 +126,17 @@ class RegionsByToken(unittest.TestCase):
         for value in "good", "bad":
             eu.root("config", "set", "one", value)
             import_batch(value)
-        events = eu.json("timeline", "one")
+            eu.root("secret", "put", "one", "v=" + value)
+        eu.root("flag", "set", "one", '{"enabled": true}')
+
+        def histories() -> list[object]:
+            return [eu.json(*words.split(), "one")
+                    for words in ("timeline", "config history", "flag history")]
+
+        before = histories()
         us.join(eu.token("--region", "us", "--this-region", "eu"))
         us.start()
-        self.assertEqual(eu.json("timeline", "one"), events)
+        self.assertEqual(histories(), before)
         self.assertIn("to a time", eu.root("batch", "undo", "2", status=1).stderr)
 
         import_batch("later")

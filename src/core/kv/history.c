@@ -56,8 +56,15 @@ size_t kv_history_key(const struct kv *kv, struct span key, struct kv_cursor *cu
     return finish(cursor, n ? out[n - 1].now : NULL, n);
 }
 
-size_t kv_versions(const struct kv *kv, struct span key, int64_t revision,
-                   const struct kv_version **out, size_t max)
+bool kv_is_same_write(const struct kv_version *v, const struct kv_version *older)
+{
+    return v->stamped && !v->tombstone && !older->tombstone &&
+           kv_cumulative_version(v) == kv_cumulative_version(older) &&
+           kv_updated_ms(v) == kv_updated_ms(older) && span_equal(kv_value(v), kv_value(older));
+}
+
+static size_t list_versions(const struct kv *kv, struct span key, int64_t revision, bool distinct,
+                            const struct kv_version **out, size_t max)
 {
     const struct kv_key *found = kv_index_get(&kv->index, key);
     if (!found)
@@ -65,9 +72,24 @@ size_t kv_versions(const struct kv *kv, struct span key, int64_t revision,
     int64_t newest = revision > 0 && revision < kv->revision ? revision : kv->revision;
     size_t at = key_before(found, newest + 1, 0), n = 0;
     size_t kept = kv_first_retained_version_index(&kv->keeping.rules, found, kv->compact);
-    while (n < max && at > kept)
-        out[n++] = key_at(found, --at);
+    while (n < max && at > kept) {
+        const struct kv_version *v = key_at(found, --at);
+        if (!distinct || at == kept || !kv_is_same_write(v, key_at(found, at - 1)))
+            out[n++] = v;
+    }
     return n;
+}
+
+size_t kv_versions(const struct kv *kv, struct span key, int64_t revision,
+                   const struct kv_version **out, size_t max)
+{
+    return list_versions(kv, key, revision, false, out, max);
+}
+
+size_t kv_distinct_versions(const struct kv *kv, struct span key, int64_t revision,
+                            const struct kv_version **out, size_t max)
+{
+    return list_versions(kv, key, revision, true, out, max);
 }
 
 static int64_t written_by(const struct kv *kv, const struct kv_key *key, int64_t at_ms)

@@ -431,6 +431,11 @@ size_t kv_history_key(const struct kv *kv, struct span key, struct kv_cursor *cu
  * newest first, at most max; valid until the next compaction step. */
 size_t kv_versions(const struct kv *kv, struct span key, int64_t revision,
                    const struct kv_version **out, size_t max);
+/* True if `v` only stores the write `older` again, as happens when a key is shared with regions. */
+bool kv_is_same_write(const struct kv_version *v, const struct kv_version *older);
+/* Like kv_versions, but returns each write once, at its oldest kept revision. */
+size_t kv_distinct_versions(const struct kv *kv, struct span key, int64_t revision,
+                            const struct kv_version **out, size_t max);
 
 /* The newest revision that wrote a key of [key, range_end) at that time or before, by what is kept;
  * 0: none did. Costs a look at the kept versions of each key, newest first, until one is so old. */

@@ -233,24 +233,17 @@ static void add_write(struct timeline *t, const struct kv *kv, const struct kv_w
     add_change(t, c);
 }
 
-/* Sharing a key with regions stores its current version again, at a new revision. */
-static bool is_same_write(const struct kv_version *v, const struct kv_version *older)
+/* Keeps each write of one key once, at its original revision. The writes are given newest first.
+ * Returns how many are left. */
+static size_t drop_repeated_writes(struct kv_write *w, size_t n)
 {
-    return v->stamped && !v->tombstone && !older->tombstone &&
-           kv_cumulative_version(v) == kv_cumulative_version(older) &&
-           kv_updated_ms(v) == kv_updated_ms(older) && span_equal(kv_value(v), kv_value(older));
-}
-
-/* Adds the writes of one key, which are given newest first, each at its original revision. */
-static void add_writes(struct timeline *t, const struct kv *kv, const struct kv_write *w, size_t n,
-                       struct timeline_change c, const struct timeline_callbacks *sight)
-{
-    for (size_t i = 0; i < n; i++) {
-        struct kv_write write = w[i];
-        while (i + 1 < n && is_same_write(write.version, w[i + 1].version))
-            write.version = w[++i].version;
-        add_write(t, kv, &write, c, sight);
-    }
+    size_t kept = 1;
+    for (size_t i = 1; i < n; i++)
+        if (kv_is_same_write(w[kept - 1].version, w[i].version))
+            w[kept - 1].version = w[i].version;
+        else
+            w[kept++] = w[i];
+    return kept;
 }
 
 /* Adds events for the versions of a secret whose writes were compacted. The secret's record still
@@ -460,10 +453,12 @@ bool timeline_scan_step(struct timeline *t, const struct kv *kv,
             n++;
         if (!split_and_match(ask, s, kv_key(v), &c))
             continue;
+        size_t writes = drop_repeated_writes(page.items + i, n);
         if (secrets)
-            add_secret(t, kv, page.items + i, n, &c, sight, record, before, arena);
+            add_secret(t, kv, page.items + i, writes, &c, sight, record, before, arena);
         else
-            add_writes(t, kv, page.items + i, n, c, sight);
+            for (size_t j = i; j < i + writes; j++)
+                add_write(t, kv, &page.items[j], c, sight);
     }
     buf_reset(&t->from);
     buf_span(&t->from, page.next);

@@ -43,7 +43,7 @@ void rest_answer_history(const struct rest_call *call, const struct kv *kv,
     struct span key = config_build_store_key(arena, call->environment, call->key);
     size_t limit = (size_t)call->limit;
     const struct kv_version **items = ARENA_ARRAY(arena, const struct kv_version *, limit + 1);
-    size_t n = kv_versions(kv, key, call->revision, items, limit + 1);
+    size_t n = kv_distinct_versions(kv, key, call->revision, items, limit + 1);
     size_t end = 0, bytes = 0;
     (void)reply;
     while (end < n && end < limit && bytes < PAGE_BYTES)

@@ -729,7 +729,8 @@ static void history_answer(struct answering *a, struct http_answer *out)
 {
     const struct kv_version *items[FLAG_HISTORY_MAX + 1];
     struct span key = flagset_key(a->arena, a->flag->environment, a->flag->name);
-    size_t i = 0, n = kv_versions(a->kv, key, a->flag->revision, items, FLAG_HISTORY_MAX + 1);
+    size_t i = 0,
+           n = kv_distinct_versions(a->kv, key, a->flag->revision, items, FLAG_HISTORY_MAX + 1);
     struct jsonw *w = open_body(a->arena);
     jsonw_put_array(w, "items");
     for (; i < n && i < FLAG_HISTORY_MAX && w->out->len < FLAG_HISTORY_BYTES; i++) {
