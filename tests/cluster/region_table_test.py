@@ -61,6 +61,23 @@ class Table(unittest.TestCase):
             self.us.sees(name + "a", "1")
             self.assertEqual(prefix(self.us, name)["home"], "ap")
 
+    def test_conflicts_are_restored_after_a_list_change(self) -> None:
+        eu, us, ap = self.eu, self.us, self.ap
+        eu.cli("region", "share", "lost/", "replicated")
+        eventually(lambda: prefix(us, "lost/")["writable"])
+        with self.all.without(eu):
+            for region in eu, us:
+                for key in "lost/same", "lost/changed":
+                    region.cli("put", key, region.name)
+        us.cli("put", "lost/changed", "later")
+        us.cli("region", "share", "lost/", "replicated", "us", "ap", "--force")
+        eventually(lambda: prefix(ap, "lost/")["writable"])
+        self.assertIn("restored: 1, left: 1",
+                      ap.cli(*"region restore-all eu lost/ --reason concurrent".split(), status=1))
+        us.sees("lost/same", "eu")
+        for conflict in us.get("conflicts?prefix=lost/")["items"]:
+            us.cli("region", "discard", conflict["id"])
+
     def test_a_prefix_is_corrected(self):
         eu, us, ap = self.eu, self.us, self.ap
         eu.cli("region", "share", "typo/", "replicated")
@@ -357,6 +374,7 @@ class Failures(unittest.TestCase):
     def test_without_authentication_no_home_is_taken(self):
         f = self.enterContext(Federation(eu=1, us=1, ap=1))
         eu, us, ap = f.join()
+        eu.cli("region", "share", "two/", "home", "eu", "us")
         eu.cli("user", "add", "root:root")
         eu.cli("user", "grant-role", "root", "root")
         f.settle()
@@ -374,6 +392,10 @@ class Failures(unittest.TestCase):
         eu.door.kill()
         ap.cli("region", "remove", "eu", "--force", *root)
         eventually(lambda: prefix(us, "confman/")["home"] == "ap")
+        self.assertIn("auth enable", us.cli("region", "home", "two/", "us", "--force", status=1))
+        us.cli("auth", "enable")
+        us.headers = ap.headers
+        eventually(lambda: prefix(us, "two/")["home"] == "us")
 
     def test_two_lost_regions_are_removed_one_after_the_other(self):
         f = self.enterContext(Federation(eu=1, us=1, ap=1))

@@ -93,6 +93,7 @@ enum {
     MACHINE_LEVEL_CLOCKS = 22,    /* see region_enable_clock_correction */
     MACHINE_LEVEL_LOGINS = 22,    /* a login may carry an auth_password_fingerprint */
     MACHINE_LEVEL_DENYLISTS = 22, /* see region_enable_durable_denylists */
+    MACHINE_LEVEL_RESTORES = 23,  /* see region_enable_restore_rules */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 

@@ -83,6 +83,7 @@ enum err shared_keys_validate_request(struct machine *m, struct request *r, enum
     region_enable_conflict_filtering(m->region, m->level >= MACHINE_LEVEL_CONFLICTS);
     region_enable_clock_correction(m->region, m->level >= MACHINE_LEVEL_CLOCKS);
     region_enable_durable_denylists(m->region, m->level >= MACHINE_LEVEL_DENYLISTS);
+    region_enable_restore_rules(m->region, m->level >= MACHINE_LEVEL_RESTORES);
     if (err)
         return err;
     if (r->id && region_find_request_revision(m->region, r->id))

@@ -188,6 +188,16 @@ uint64_t sync_find_diverged_writer(const struct region_sync *y, uint32_t group,
 
 /* ---- receiving beats ---- */
 
+static bool is_copying(const struct region_state *s, const struct peer *p, uint32_t group)
+{
+    const struct region_table *t = state_table(s);
+    for (const struct region_rule *rule = t->rules; rule < t->rules + t->n_rules; rule++)
+        if (rule->group == group && span_equal(rule->founder, name_of(&p->name)) &&
+            !region_is_initial_sync_done(s->table, rule))
+            return true;
+    return false;
+}
+
 static void receive_group_heads(struct region_sync *y, struct peer *p, struct take *in)
 {
     uint32_t group = decoder_read_byte(in, REGION_GROUPS_MAX);
@@ -205,8 +215,10 @@ static void receive_group_heads(struct region_sync *y, struct peer *p, struct ta
     g->forked = fork != 0;
     g->forked_own = fork && fork == (*y->state)->table->origin;
     if (region_find_by_writer_id(state_table(*y->state), p->origin) >= 0 &&
-        wrote > region_vector_get(&g->wrote, p->origin))
+        wrote > region_vector_get(&g->wrote, p->origin)) {
         region_vector_set(&g->wrote, y->alloc, p->origin, wrote);
+        g->copying_origin = is_copying(*y->state, p, group) ? p->origin : 0;
+    }
     /* The peer may have been rolled back, in which case its earlier positions are no longer
      * valid. */
     if (g->comparing || g->forked || !region_vector_dominates(&g->heads.applied, &g->counted)) {
@@ -325,6 +337,7 @@ struct region_peer_status region_sync_get_peer_status(const struct region_sync *
          * lost. */
         if (e->rewinds || wrote <= e->last)
             continue;
+        out.counts_copies |= p->groups[e->group].copying_origin == e->origin;
         if (e->why <= REGION_END_EXPELLED)
             out.left_behind += wrote - e->last;
         else

@@ -5,6 +5,8 @@
 /* How long to delay anti-entropy, so that the streams can deliver the missing records or a source
  * region appears that has all of our records. */
 enum { SOURCE_WAIT_MS = 3000 };
+/* How long to wait for a region with newer data, which may first need a new writer id. */
+enum { NEWER_SOURCE_WAIT_MS = 15000 };
 
 void region_sync_schedule_repair(struct region_sync *y, struct span region)
 {
@@ -58,17 +60,44 @@ static bool is_usable_source(const struct region_sync *y, const struct peer *p, 
     return sync_peer_has_same_region_table(y, p, group) && (g->source || p->trusted) && !g->forked;
 }
 
+/* True if a comparison with `source` would leave us without records that all regions once had. The
+ * source was then restored too, and another region has newer data. */
+static bool is_outdated_source(const struct region_sync *y, const struct peer_group *source,
+                               uint32_t group)
+{
+    const struct region_state *s = *y->state;
+    for (size_t i = 0; i < y->peers.n; i++) {
+        const struct peer *p = y->peers.items[i];
+        const struct region_vector *stable = &p->groups[group].heads.stable;
+        if (!p->groups[group].told || y->now_ms - p->heard_ms > SYNC_SILENT_MS)
+            continue;
+        for (size_t j = 0; j < stable->n; j++) {
+            struct region_dot dot = stable->items[j];
+            uint64_t needed = region_dependency_record_number(s, group, dot);
+            if (needed > region_vector_get(&source->heads.applied, dot.origin) &&
+                needed > region_vector_get(&s->groups[group].applied, dot.origin))
+                return true;
+        }
+    }
+    return false;
+}
+
 /* Scores a peer as a source for the missing records. Higher is better; 0 means do not use it. */
 static int source_score(const struct region_sync *y, const struct peer_group *g, uint32_t group)
 {
     const struct region_state *s = *y->state;
     bool waited = y->needy_ms[group] && y->now_ms - y->needy_ms[group] > SOURCE_WAIT_MS;
     if (regions_is_joining(s->table, group)) {
+        bool outdated = is_outdated_source(y, g, group);
+        if (outdated && y->now_ms - y->needy_ms[group] < NEWER_SOURCE_WAIT_MS)
+            return 0;
         /* If we have discarded writes, prefer a source that has every record applied here. A
          * discarded write may have overwritten any earlier value, which we then need to get
          * back. */
         bool covers = region_vector_dominates(&g->heads.applied, &s->groups[group].applied);
-        return covers || waited || !s->groups[group].voids ? 1 + 2 * covers + !g->comparing : 0;
+        return covers || waited || !s->groups[group].voids
+                   ? 1 + 4 * covers + 2 * !outdated + !g->comparing
+                   : 0;
     }
     if (region_has_applied_vector(s, group, &g->heads.applied))
         return 0;

@@ -128,6 +128,7 @@ static enum err do_table(struct execution *x)
     uint64_t epoch = state_table(s)->epoch, origin = s->table->origin;
     uint64_t cut = state_table(s)->cut, confirmed = region_last_confirmed_cut(s);
     struct era_carry eras = failover_epoch_save_for_rule_change(s, x->arena);
+    bool new_cluster = epoch && s->cluster && x->c->cluster && s->cluster != x->c->cluster;
     record_cluster_identity(x);
     struct before_table before = {
         origin, x->c->number, s->table->renewing == REGION_END_RESTORED && !s->table->reissuing
@@ -141,6 +142,11 @@ static enum err do_table(struct execution *x)
     if (epoch != state_table(s)->epoch || origin != s->table->origin)
         writer_id_on_region_table_change(s,
                                          s->recovery_rules ? before : (struct before_table){ 0 });
+    /* A backup may predate the region's current writer id or its rejoin. That is no fork, because
+     * the restored cluster has written nothing. */
+    if (s->table->restore_rules && (new_cluster || before.restored) &&
+        s->table->renewing != REGION_END_RESTORED && region_self_is_in_group(s, AUTH_GROUP))
+        region_table_freeze_writes(s->table, REGION_END_RESTORED, around.now_ms);
     if (cut != state_table(s)->cut) {
         if (x->c->kind != REGION_DO_CHANGE) /* a sole region's change needs no confirmation */
             region_detect_forgotten_rule_change(s, confirmed, x->now_ms);

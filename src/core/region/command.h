@@ -60,7 +60,8 @@ enum region_command_kind {
     REGION_DO_FORKED,
     /* Switches this region to a new writer id. number: regions_change_counter. bytes: the last
      * records written under the old id, and the records that may exist on both sides of a fork.
-     * chain: after REGION_DO_RESTAMP, the highest timestamp that remains valid. */
+     * chain: after REGION_DO_RESTAMP, the highest timestamp that remains valid.
+     * origin: the restamp's floor, or 0. */
     REGION_DO_ORIGIN,
     /* Resumes writes after the switch to a new writer id, which is in `origin`. */
     REGION_DO_RESUME,

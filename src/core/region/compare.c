@@ -436,7 +436,8 @@ static struct entry replacement_entry(struct region_sync *y, const struct entry 
     /* If our entry was replicated under the prefix's previous sharing rule, the source once had it
      * too, and so must have deleted it. Replace it with a tombstone, so that no conflict is stored.
      * reshare.c later removes that tombstone. */
-    if (region_entry_synced_under_old_rule(*y->state, &here) && c->theirs.n) {
+    if (region_entry_synced_under_old_rule(*y->state, &here) && c->theirs.n &&
+        !region_copy_is_doubtful(*y->state, region_entry_find_prefix_rule(*y->state, &here))) {
         next.there = THERE_DELETED;
         next.hlc = here.hlc;
         next.origin = c->theirs.items[0].origin;

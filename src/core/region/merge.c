@@ -217,7 +217,7 @@ static void replace(struct region_state *s, uint32_t group, const struct entry *
     bool superseded = theirs->there && region_entry_synced_under_old_rule(s, here);
     region_save_overwritten_entry(s, group, here, theirs);
     region_entry_store(s, group, theirs);
-    if (conflict ||
+    if (conflict || (s->table->restore_rules && region_copy_is_outdated(s, theirs, here)) ||
         (here->fate > FATE_DROP && !superseded && anti_entropy_must_discard_entry(s, group, here)))
         conflict_add(s, group, here, theirs, NULL);
     else
@@ -263,7 +263,8 @@ static void merge(struct region_state *s, uint32_t group, const struct entry *th
 static bool replace_outdated(struct region_state *s, uint32_t group, const struct entry *theirs)
 {
     struct entry here = region_entry_find(s, theirs->space, theirs->key);
-    if (!region_key_was_local_before_sharing(s, &here) ||
+    if (!(region_key_was_local_before_sharing(s, &here) ||
+          region_entry_was_copied_by_its_writer(s, &here)) ||
         !anti_entropy_must_discard_entry(s, group, &here))
         return false;
     region_entry_store(s, group, theirs);

@@ -282,6 +282,8 @@ enum err region_switch_to_new_writer_id(struct region_state *s, const struct reg
         s->last_hlc = region_hlc((now_ms > accepted_ms ? now_ms : accepted_ms) + REGION_AHEAD_MS);
         if (s->recovery_rules && c->chain > s->last_hlc)
             s->last_hlc = c->chain;
+        s->table->restamp_hlc = s->table->restore_rules ? c->origin : 0;
+        s->table->restamp_replaced_hlc = 0;
     }
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
         if (!first[group].n)
@@ -304,6 +306,7 @@ void region_resume_writes(struct region_state *s)
             s->rows.items[i].fate = FATE_REVIEW;
     s->table->renewing = REGION_END_NONE;
     s->table->reissuing = false;
+    s->table->restamp_hlc = 0;
     s->table->version++;
 }
 

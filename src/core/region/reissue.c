@@ -2,6 +2,7 @@
  * prefix was shared, and entries whose records were discarded after a fork. It scans the group
  * until a full pass finds none. */
 #include "core/region/grant.h"
+#include "core/region/reshare.h"
 #include "core/region/sync_int.h"
 
 void region_rereplication_stop(struct region_sync *y)
@@ -119,7 +120,13 @@ bool region_rereplication_step(struct region_sync *y)
         return reissue_abandoned_branch(y, s);
     if (!regions_find_due_home_move(s->table, &move))
         return false;
-    uint32_t group = region_find_prefix_rule_for_key(s->table, move.prefix)->group;
+    const struct region_rule *rule = region_find_prefix_rule_for_key(s->table, move.prefix);
+    uint32_t group = rule->group;
+    if (move.kind == REGION_MOVE_OPEN && y->status.doubtful_copy_epoch != state_table(s)->epoch &&
+        region_copy_is_doubtful(s, rule)) {
+        y->status.doubtful_copy_epoch = state_table(s)->epoch;
+        return true; /* the alarm is stored before the next step */
+    }
     if (move.kind == REGION_MOVE_TAKE && region_is_catching_up(s, group))
         return false;
     if (move.kind == REGION_MOVE_OPEN && !y->reissuing && span_equal(move.prefix, REGION_OWN_RULE))

@@ -114,6 +114,8 @@ static void propose_origin(struct region_sync *y, const struct bisection *b)
     struct region_command c = { .kind = REGION_DO_ORIGIN, .number = b->version };
     if (s->table->renewing == REGION_END_RESTAMPED && !restamp_is_ready(y, b->endings, &c.chain))
         return;
+    if (s->table->renewing == REGION_END_RESTAMPED)
+        c.origin = y->restamp.hlc;
     writer_id_encode_final_positions(s, b->endings, sync_get_scratch_buffer(y));
     c.bytes = buf_all(&y->bytes);
     sync_propose(y, c);

@@ -88,6 +88,30 @@ bool region_copy_is_outdated(const struct region_state *s, const struct entry *c
            copy->time_ms < here->time_ms;
 }
 
+/* Returns the writer id that has finished the prefix's copy, or 0. */
+static uint64_t find_copier(const struct regions *r, const struct region_rule *rule)
+{
+    const struct home *h = region_find_home_of_prefix(r, rule->prefix);
+    for (size_t i = 0; i < r->turns.n; i++)
+        if (&r->homes.items[r->turns.items[i].home] == h && r->turns.items[i].turn == 0)
+            return r->turns.items[i].origin;
+    return 0;
+}
+
+bool region_copy_is_doubtful(const struct region_state *s, const struct region_rule *rule)
+{
+    const struct region_table *t = state_table(s);
+    uint64_t copier = find_copier(s->table, rule);
+    if (!s->table->restore_rules || !span_equal(rule->heir, rule->founder) ||
+        (copier && !span_equal(region_name_for_writer_id(t, copier), rule->founder)))
+        return false;
+    for (size_t i = 0; i < t->n_ended && t->ended[i].origin != copier; i++)
+        if (t->ended[i].group == rule->group && t->ended[i].why != REGION_END_RESTAMPED &&
+            span_equal(t->ended[i].name, rule->founder))
+            return true;
+    return false;
+}
+
 uint64_t region_last_confirmed_cut(const struct region_state *s)
 {
     const struct region_table *next = regions_proposed_table(s->table);
@@ -112,7 +136,8 @@ void region_detect_forgotten_rule_change(struct region_state *s, uint64_t confir
 static bool founder_has_newer_keys(const struct region_state *s, const struct region_rule *rule)
 {
     const struct region_table *t = state_table(s);
-    if (!region_has_copy_recovery(s) || !region_in_group(t, rule->founder, rule->group))
+    if (!region_has_copy_recovery(s) || !region_in_group(t, rule->founder, rule->group) ||
+        region_copy_is_doubtful(s, rule))
         return false;
     for (size_t i = t->n_ended; i-- > 0 && !span_equal(t->ended[i].name, rule->founder);)
         if (span_equal(t->ended[i].name, regions_local_name(s->table)))
@@ -177,6 +202,15 @@ static bool restore_is_only_failure(const struct region_state *s, struct backup_
            writer_ids_are_of_same_region(backup.origin, s->table->origin);
 }
 
+/* A removal discards all records of a group that had no other region, even if the prefix had left
+ * that group. */
+bool region_entry_was_copied_by_its_writer(const struct region_state *s, const struct entry *e)
+{
+    const struct region_rule *rule = region_entry_find_prefix_rule(s, e);
+    return s->table->restore_rules && e->fate == FATE_REVIEW && rule && rule->previous_group &&
+           e->hlc <= rule->since && find_copier(s->table, rule) == e->origin;
+}
+
 bool region_value_is_from_stale_backup(const struct region_sync *y, const struct entry *e)
 {
     const struct region_state *s = *y->state;
@@ -186,6 +220,8 @@ bool region_value_is_from_stale_backup(const struct region_sync *y, const struct
     if (!v || (uint64_t)v->mod_revision > backup.revision)
         return false;
     struct entry here = region_entry_from_kv_version(s, v);
+    if (region_entry_was_copied_by_its_writer(s, &here))
+        return true;
     return region_key_was_local_before_sharing(s, &here) &&
            restore_is_only_failure(s, backup, region_entry_find_prefix_rule(s, &here));
 }

@@ -24,12 +24,18 @@ bool region_copy_is_redundant(const struct region_state *s, const struct entry *
 /* True if `copy` was made from an older value than `here`, as happens if it comes from a backup. */
 bool region_copy_is_outdated(const struct region_state *s, const struct entry *copy,
                              const struct entry *here);
+/* True if the prefix's copy was handed over, and may come from a backup all the same. The table
+ * does not say whether a failure preceded the rule's change, so an earlier one counts too. */
+bool region_copy_is_doubtful(const struct region_state *s, const struct region_rule *rule);
 /* Returns the timestamp of the last rule change that this region has confirmed, or UINT64_MAX if
  * the region is not in the table. */
 uint64_t region_last_confirmed_cut(const struct region_state *s);
 /* Call when a new table takes effect, with the earlier result of region_last_confirmed_cut. */
 void region_detect_forgotten_rule_change(struct region_state *s, uint64_t confirmed,
                                          int64_t now_ms);
+
+/* True if the writer of the discarded entry `e` later copied the prefix under its new rule. */
+bool region_entry_was_copied_by_its_writer(const struct region_state *s, const struct entry *e);
 
 struct region_sync;
 /* True if the local value of e's key was restored from a backup, and this region deleted or shared

@@ -144,7 +144,7 @@ bool restamp_propose_queued(struct region_sync *y)
     bool any = r->queue.root != NULL;
     while (r->queue.root && y->pending < REGION_SYNC_WINDOW / 2) {
         struct queued_write *w = (void *)tree_remove(&r->queue, tree_first(&r->queue));
-        if (!r->hlc) /* a new leader does not know the floor */
+        if (!r->hlc) /* unknown floor; next_timestamp may still have it */
             r->hlc = region_next_hlc(*y->state);
         r->hlc += w->hlc != r->replaced_hlc;
         r->replaced_hlc = w->hlc;
@@ -166,6 +166,17 @@ void restamp_clear_queue(struct region_sync *y)
 
 /* ---- the state machine ---- */
 
+/* Returns the timestamp that replaces `old`. From cluster version 23 on, the floor is stored, so it
+ * survives a change of leader. Without it, the leader's `proposed` timestamp is used. */
+static uint64_t next_timestamp(struct regions *r, uint64_t old, uint64_t proposed)
+{
+    if (!r->restamp_hlc)
+        return proposed;
+    r->restamp_hlc += old != r->restamp_replaced_hlc;
+    r->restamp_replaced_hlc = old;
+    return old < r->restamp_hlc ? old : r->restamp_hlc;
+}
+
 bool restamp_entry(struct region_state *s, uint32_t group, struct entry *e, uint64_t hlc,
                    int64_t now_ms)
 {
@@ -174,6 +185,7 @@ bool restamp_entry(struct region_state *s, uint32_t group, struct entry *e, uint
         e->hlc = region_next_hlc(s);
         return true;
     }
+    hlc = next_timestamp(s->table, e->hlc, hlc);
     if (region_find_overwritten_entry(s, e, &rival)) {
         /* A write that was made after the clock was corrected has its true time in time_ms. */
         bool is_later = e->time_ms <= now_ms && e->time_ms > region_hlc_ms(rival.hlc);

@@ -114,6 +114,11 @@ void region_enable_durable_denylists(struct region_state *s, bool enabled)
     s->denylist_rules = enabled;
 }
 
+void region_enable_restore_rules(struct region_state *s, bool enabled)
+{
+    s->table->restore_rules = enabled;
+}
+
 void region_enable_revocation_features(struct region_state *s, bool enabled)
 {
     s->revocation_rules = enabled;

@@ -72,6 +72,10 @@ void region_enable_clock_correction(struct region_state *s, bool enabled);
  * them is discarded (denylist.c). Call before each region_execute_command. */
 void region_enable_durable_denylists(struct region_state *s, bool enabled);
 
+/* Enables the rules of cluster version 23. The copy of a changed prefix survives several restores
+ * (reshare.c), and a restamp survives a change of leader. Call before each region command. */
+void region_enable_restore_rules(struct region_state *s, bool enabled);
+
 /* Returns the user whose deletion the last command received through anti-entropy, or an empty span.
  * If the user has been recreated, this is the only sign of the deletion. */
 struct span region_get_just_deleted_user(const struct region_state *s);

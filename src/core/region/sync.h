@@ -127,7 +127,9 @@ struct region_sync_status {
      * which indicates a disk rollback. */
     uint64_t rollbacks;
     uint64_t unverified; /* anti-entropy runs that could not rule out diverged histories */
-    uint64_t entries;    /* entries received by anti-entropy comparisons and repairs */
+    /* The table version at which this region last copied a prefix from possibly outdated keys. */
+    uint64_t doubtful_copy_epoch;
+    uint64_t entries; /* entries received by anti-entropy comparisons and repairs */
 };
 struct region_sync_status region_sync_status(const struct region_sync *y);
 
@@ -144,6 +146,7 @@ struct region_peer_status {
      * rejoins with its data. The count stays after a rejoin, because we cannot tell whether the
      * peer kept its data or was restored from a backup. */
     uint64_t left_behind;
+    bool counts_copies; /* `lost` and `left_behind` may include copies of a prefix's keys */
 };
 struct region_peer_status region_sync_get_peer_status(const struct region_sync *y,
                                                       struct span region);

@@ -58,6 +58,7 @@ struct peer_group {
     struct region_vector counted;
     uint64_t counted_epoch;
     struct region_vector wrote; /* the last record numbers that the peer reported writing itself */
+    uint64_t copying_origin;    /* the writer id under which the peer was last copying a prefix */
     int64_t covered_ms; /* everything the peer had at this time is applied here; 0 if unknown */
 };
 

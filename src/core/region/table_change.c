@@ -133,7 +133,7 @@ static void inherit_groups(struct draft *d, struct span name)
 }
 
 /* Adds a region to the table. It joins the first replication group, which has all regions. */
-static enum err add_region(const struct region_change *c, struct draft *d)
+static enum err add_region(const struct regions *r, const struct region_change *c, struct draft *d)
 {
     struct region_table *t = &d->table;
     if (!region_name_is_valid(c->name))
@@ -148,7 +148,7 @@ static enum err add_region(const struct region_change *c, struct draft *d)
         inherit_groups(d, c->name);
     d->groups[0].regions |= UINT32_C(1) << t->n_regions;
     d->regions[t->n_regions++] = (struct region_info){ c->name, 0, c->urls, c->n_urls };
-    return ERR_OK;
+    return region_table_adds_empty_holder(r, t) ? ERR_REGION_JOINING : ERR_OK;
 }
 
 /* Adds this region to the table again after its removal, in the groups that it was in before. */
@@ -197,14 +197,56 @@ static enum err end_origin(struct draft *d, int at, enum region_end why)
     return ERR_OK;
 }
 
+/* Returns the table version that last recorded a removal, restore or revert of the region, or 0. */
+static uint64_t last_failure(const struct region_table *t, struct span name)
+{
+    for (size_t i = t->n_ended; i-- > 0;)
+        if (t->ended[i].why != REGION_END_RESTAMPED && span_equal(t->ended[i].name, name))
+            return t->ended[i].epoch;
+    return 0;
+}
+
+/* Returns a table version from which on all failures are known to be later than the rule's change.
+ * If the copy was handed over before, then another region has failed since that change. */
+static uint64_t epoch_after_change(const struct region_table *t, const struct region_rule *rule)
+{
+    for (size_t i = t->n_ended; span_equal(rule->heir, rule->founder) && i-- > 0;) {
+        const struct region_ended *e = &t->ended[i];
+        if (e->group == rule->previous_group && e->why != REGION_END_RESTAMPED &&
+            !span_equal(e->name, rule->founder))
+            return e->epoch;
+    }
+    return UINT64_MAX;
+}
+
+/* Chooses the region that continues a copy, as the heir may have failed too. Of the regions on both
+ * lists, it takes the one whose last failure is the oldest, which must be before the table version
+ * `before`. If any of them has not failed since the rule changed, then neither has that one. */
+static struct span choose_heir(const struct regions *r, const struct region_table *t,
+                               const struct region_rule *rule, uint64_t before)
+{
+    struct span best = rule->heir;
+    for (size_t i = 0; r->restore_rules && rule->heir.len && i < t->n_regions; i++) {
+        struct span name = t->regions[i].name;
+        uint64_t failed = last_failure(t, name);
+        if (!span_equal(name, rule->founder) && region_in_group(t, name, rule->group) &&
+            region_in_group(t, name, rule->previous_group) &&
+            (failed < before || (failed == before && span_equal(name, rule->heir)))) {
+            best = name;
+            before = failed;
+        }
+    }
+    return best;
+}
+
 /* Updates the prefix rules when the region `name` is removed. A rule's founder is the region that
  * replicates the prefix's existing keys. Where `name` had that job, the rule's fallback region
  * (`heir`) takes over. A pending rule change that `name` started is cancelled. */
-static void replace_founder(struct draft *d, struct span name)
+static void replace_founder(const struct regions *r, struct draft *d, struct span name)
 {
     for (struct region_rule *rule = d->rules; rule < d->rules + d->table.n_rules; rule++)
         if (rule->heir.len && span_equal(rule->founder, name))
-            rule->founder = rule->heir;
+            rule->founder = rule->heir = choose_heir(r, &d->table, rule, UINT64_MAX);
     if (span_equal(d->table.target.founder, name))
         d->table.target = (struct region_rule){ 0 };
 }
@@ -229,7 +271,7 @@ static enum err remove_region(const struct regions *r, const struct region_chang
      * this, because older members would apply the command without the check. */
     if (t->upgraded && !c->force && region_find_prefix_without_replica(t, UINT32_C(1) << at, 0))
         return ERR_REGION_LAST_COPY;
-    replace_founder(d, name);
+    replace_founder(r, d, name);
     enum err err = end_origin(d, at,
                               self    ? REGION_END_LEFT
                               : expel ? REGION_END_EXPELLED
@@ -273,10 +315,15 @@ static enum err remove_regions(const struct regions *r, const struct region_chan
  * another region can. */
 static void hand_over_copies(const struct regions *r, struct draft *d)
 {
-    for (struct region_rule *rule = d->rules; rule < d->rules + d->table.n_rules; rule++)
-        if (region_must_send_initial_sync(r, rule) &&
-            region_in_group(&d->table, rule->heir, rule->group))
-            rule->founder = rule->heir;
+    for (struct region_rule *rule = d->rules; rule < d->rules + d->table.n_rules; rule++) {
+        if (!region_must_send_initial_sync(r, rule))
+            continue;
+        struct span heir = choose_heir(r, &d->table, rule, epoch_after_change(&d->table, rule));
+        if (region_in_group(&d->table, heir, rule->group))
+            rule->founder = rule->heir = heir;
+        else if (r->restore_rules && heir.len)
+            rule->heir = rule->founder; /* see region_copy_is_doubtful */
+    }
 }
 
 static enum err renew(const struct regions *r, const struct region_change *c, struct draft *d,
@@ -428,6 +475,26 @@ bool region_change_extends_previous_group(const struct region_table *t,
     return false;
 }
 
+bool region_table_adds_empty_holder(const struct regions *r, const struct region_table *next)
+{
+    const struct region_table *t = &r->now.table;
+    for (size_t i = 0; r->restore_rules && i < t->n_rules; i++) {
+        const struct region_rule *rule = &t->rules[i];
+        if (!rule->previous_group || !region_in_group(t, name_of(&r->self), rule->group) ||
+            region_is_initial_sync_done(r, rule))
+            continue;
+        for (const struct region_info *x = next->regions; x < next->regions + next->n_regions;
+             x++) {
+            bool rejoins = x->origin && region_find(t, x->name) < 0;
+            if (!rejoins && !region_in_group(t, x->name, rule->group) &&
+                region_in_group(next, x->name, rule->group) &&
+                region_in_group(next, x->name, rule->previous_group))
+                return true;
+        }
+    }
+    return false;
+}
+
 static enum err change_rule(const struct regions *r, const struct region_change *c, struct draft *d,
                             const struct region_rule *rule)
 {
@@ -446,7 +513,7 @@ static enum err change_rule(const struct regions *r, const struct region_change 
     /* If this is the group's only prefix, just add the new regions to the group. */
     if (!c->force && !c->webhook.len && is_alone_in_group(t, rule)) {
         was->regions = regions;
-        return ERR_OK;
+        return region_table_adds_empty_holder(r, t) ? ERR_REGION_JOINING : ERR_OK;
     }
     if (was->regions && !(was->regions & regions))
         return ERR_REGION_LAST_COPY;
@@ -551,7 +618,7 @@ static enum err build_draft(struct regions *r, const struct region_change *c, st
     case REGION_CHANGE_FOUND:
         return found_federation(r, c, d, around);
     case REGION_CHANGE_ADD:
-        return add_region(c, d);
+        return add_region(r, c, d);
     case REGION_CHANGE_ACCEPT:
         return accept_clock(c, d);
     case REGION_CHANGE_REJOIN:
@@ -598,7 +665,7 @@ enum err regions_dry_run_add(const struct regions *r, const struct region_change
     if (r->next.table.epoch)
         return ERR_REGION_PENDING;
     struct draft d = draft_of(&r->now.table, arena);
-    enum err err = add_region(c, &d);
+    enum err err = add_region(r, c, &d);
     *out = d.table;
     return err;
 }

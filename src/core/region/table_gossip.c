@@ -347,6 +347,8 @@ static enum err refusal_reason(const struct regions *r, const struct gossip *w,
             around->has_keys(around->context, rule->prefix))
             return ERR_REGION_KEYS;
     }
+    if (region_table_adds_empty_holder(r, &w->next))
+        return ERR_REGION_JOINING;
     if (!r->now.table.epoch && w->auth && !r->auth)
         return ERR_REGION_AUTH;
     if (!r->now.table.epoch && w->proof && r->proof && w->proof != r->proof)

@@ -80,6 +80,9 @@ struct regions {
     bool auth;                /* true if authentication was enabled at the last table command */
     uint64_t proof;           /* fingerprint of the seal key */
     uint32_t auth_groups; /* bit (id - 1) is set if a peer in that group has authentication on */
+    bool restore_rules;   /* see region_enable_restore_rules; not saved */
+    /* During a restamp: the floor or the last new timestamp, and the timestamp that it replaced. */
+    uint64_t restamp_hlc, restamp_replaced_hlc;
 
     uint64_t proposer;  /* writer id of the region that proposed the table `next` */
     uint64_t serial;    /* serial number of the proposal `next` */
@@ -140,6 +143,9 @@ struct span region_name_of_rejoining_region(const struct regions *r);
 /* Marks the group as one that this region has to catch up with. */
 void region_table_mark_joining(struct regions *r, uint32_t group);
 
+/* True if `next` puts an empty region on both the old and the new list of a prefix whose copy is
+ * incomplete here. Regions on both lists answer reads during the copy, and may finish it. */
+bool region_table_adds_empty_holder(const struct regions *r, const struct region_table *next);
 /* True if `c` only adds regions to a prefix whose group is the `previous_group` of some rule. */
 bool region_change_extends_previous_group(const struct region_table *t,
                                           const struct region_change *c);

@@ -3,8 +3,9 @@
 #include "core/region/table_int.h"
 #include "base/check.h"
 
-/* Format 2 adds auth_groups, which stays 0 until all regions are upgraded. */
-enum { SAVE_FORMAT_FIRST = 1, SAVE_FORMAT = 2 };
+/* Format 2 adds auth_groups, which stays 0 until all regions are upgraded.
+ * Format 3 adds the progress of a running restamp. */
+enum { SAVE_FORMAT_FIRST = 1, SAVE_FORMAT_AUTH = 2, SAVE_FORMAT = 3 };
 
 static void save_table(struct buf *out, const struct table_copy *c)
 {
@@ -67,9 +68,16 @@ static void save_status(const struct regions *r, struct buf *out)
 
 void regions_save(const struct regions *r, struct buf *out)
 {
-    buf_u8(out, r->auth_groups ? SAVE_FORMAT : SAVE_FORMAT_FIRST);
-    if (r->auth_groups)
+    uint8_t format = r->restamp_hlc   ? SAVE_FORMAT
+                     : r->auth_groups ? SAVE_FORMAT_AUTH
+                                      : SAVE_FORMAT_FIRST;
+    buf_u8(out, format);
+    if (format > SAVE_FORMAT_FIRST)
         buf_u32(out, r->auth_groups);
+    if (format > SAVE_FORMAT_AUTH) {
+        buf_u64(out, r->restamp_hlc);
+        buf_u64(out, r->restamp_replaced_hlc);
+    }
     buf_varint(out, r->version);
     buf_u64(out, r->origin);
     buf_sized(out, name_of(&r->self));
@@ -219,6 +227,13 @@ static bool load_status(struct regions *r, struct span *s)
     return !in.bad;
 }
 
+static bool load_optional_fields(struct regions *r, uint8_t format, struct span *s)
+{
+    return (format <= SAVE_FORMAT_FIRST || span_u32(s, &r->auth_groups)) &&
+           (format <= SAVE_FORMAT_AUTH ||
+            (span_u64(s, &r->restamp_hlc) && span_u64(s, &r->restamp_replaced_hlc)));
+}
+
 enum err regions_load(struct regions *r, struct span *s)
 {
     uint8_t format;
@@ -226,7 +241,7 @@ enum err regions_load(struct regions *r, struct span *s)
         return ERR_CORRUPT;
     if (format > SAVE_FORMAT)
         return ERR_FORMAT;
-    if (format > SAVE_FORMAT_FIRST && !span_u32(s, &r->auth_groups))
+    if (!load_optional_fields(r, format, s))
         return ERR_CORRUPT;
     if (!span_varint(s, &r->version) || !span_u64(s, &r->origin) || !load_name(s, &r->self))
         return ERR_CORRUPT;

@@ -7,9 +7,9 @@
 
 #define LOSS_KEYS "confman/failover/lost/"
 
-static const enum alarm_kind alarm_of[LOSSES] = { TROUBLE_LOST, TROUBLE_LEFT_BEHIND,
+static const enum alarm_kind alarm_of[LOSSES] = { TROUBLE_LOST,        TROUBLE_LEFT_BEHIND,
                                                   TROUBLE_ROLLED_BACK, TROUBLE_FORGOTTEN,
-                                                  TROUBLE_UNVERIFIED };
+                                                  TROUBLE_UNVERIFIED,  TROUBLE_DOUBTFUL_COPY };
 
 static struct span key_of(struct region *r, enum loss loss, struct span region)
 {
@@ -18,6 +18,12 @@ static struct span key_of(struct region *r, enum loss loss, struct span region)
 
 static const char *describe(const struct unsaved_loss *u, struct arena *arena)
 {
+    if (u->counts_copies)
+        return arena_format(
+            arena,
+            "%s was copying a prefix, and at least %llu records reached no other region. "
+            "They include copies of existing keys, and possibly new writes",
+            u->region, (unsigned long long)u->count);
     switch (u->loss) {
     case LOSS_LOST:
         return arena_format(arena,
@@ -33,6 +39,9 @@ static const char *describe(const struct unsaved_loss *u, struct arena *arena)
     case LOSS_FORGOTTEN:
         return "The other regions lack deletions or revocations that this region no longer "
                "remembers, as after a restore from an older backup";
+    case LOSS_DOUBTFUL_COPY:
+        return "This region finished copying a prefix whose list had changed. If it was restored "
+               "or reverted during the copy, the prefix has gone back to that state";
     case LOSS_UNVERIFIED:
     case LOSSES:
     default:
@@ -45,9 +54,12 @@ static const char *describe(const struct unsaved_loss *u, struct arena *arena)
 
 void data_loss_record(struct region *r, enum loss loss, struct span region, uint64_t count)
 {
-    struct unsaved_loss u = { .loss = loss,
-                              .count = count,
-                              .revision = kv_revision(r->n->machine.kv) };
+    struct unsaved_loss u = {
+        .loss = loss,
+        .count = count,
+        .counts_copies = count && region_sync_get_peer_status(r->sync, region).counts_copies,
+        .revision = kv_revision(r->n->machine.kv)
+    };
     snprintf(u.region, sizeof(u.region), "%.*s", SPAN_ARG(region));
     for (size_t i = 0; i < r->losses.n; i++)
         if (r->losses.items[i].loss == loss && span_is(region, r->losses.items[i].region)) {

@@ -100,6 +100,8 @@ static void update_sync_metrics(struct region *r)
         slog(SLOG_INFO, "caught up by comparison", "region=%s", r->sync_source);
     if (s.rollbacks > r->synced.rollbacks)
         data_loss_record(r, LOSS_ROLLED_BACK, region_own_name(r), 0);
+    if (s.doubtful_copy_epoch > r->synced.doubtful_copy_epoch)
+        data_loss_record(r, LOSS_DOUBTFUL_COPY, region_own_name(r), 0);
     if (s.unverified > r->synced.unverified)
         data_loss_record(r, LOSS_UNVERIFIED, region_own_name(r), 0);
     if (s.source.len)

@@ -214,14 +214,16 @@ enum loss {
     LOSS_ROLLED_BACK,
     LOSS_FORGOTTEN,
     LOSS_UNVERIFIED,
+    LOSS_DOUBTFUL_COPY,
     LOSSES
 };
 
 struct unsaved_loss {
     enum loss loss;
     char region[REGION_NAME_MAX + 1];
-    uint64_t count;   /* number of lost replication records, or 0 if unknown */
-    int64_t revision; /* the store's revision when the loss was detected */
+    uint64_t count;     /* number of lost replication records, or 0 if unknown */
+    bool counts_copies; /* some of them may be copies of a prefix's keys */
+    int64_t revision;   /* the store's revision when the loss was detected */
     int64_t retry_ms;
 };
 

@@ -211,6 +211,19 @@ static void change_switch(struct region *r, struct region_task_run *t)
     }
 }
 
+/* Handles the refusal of a change by a region that lacks a part of a prefix. A small prefix is
+ * copied within moments, so the change is first tried again. */
+static void await_copy(struct region *r, struct region_task_run *t, struct span region)
+{
+    EXPLAIN(t, "nothing was changed: %.*s has not finished copying a prefix; try again",
+            SPAN_ARG(region));
+    t->not_before_ms = region_now_ms(r) + 2 * TICK_MS;
+    if (region_now_ms(r) - t->begun_ms < RETRY_MS)
+        task_set_step(r, t, task_change_begin);
+    else
+        task_end(t, ERR_REGION_JOINING);
+}
+
 static void change_confirm(struct region *r, struct region_task_run *t)
 {
     const struct regions *table = r->n->machine.regions;
@@ -224,6 +237,8 @@ static void change_confirm(struct region *r, struct region_task_run *t)
         task_explain_awaited_region(r, t);
         if (t->step == change_confirm)
             report_stuck_proposal(r, t);
+    } else if (refused == ERR_REGION_JOINING) {
+        await_copy(r, t, by);
     } else if (refused != ERR_OK) {
         EXPLAIN(t, "%.*s has refused: %s", SPAN_ARG(by), err_native_text(refused));
         task_end(t, refused);
@@ -264,6 +279,8 @@ void task_change_logged(struct region *r, struct region_task_run *t)
     if (e == ERR_OK && (t->task.change.kind != REGION_CHANGE_WITHDRAW ||
                         regions_pending_ack_mask(r->n->machine.regions))) {
         task_set_step(r, t, change_confirm);
+    } else if (e == ERR_REGION_JOINING) {
+        await_copy(r, t, region_own_name(r));
     } else if (e == ERR_REGION_SELF && task_runs_at_home(r) && !t->task.change.force) {
         task_end(t, ERR_REGION_HOME);
     } else if (e == ERR_REGION_SELF && !regions_is_drained(r->n->machine.regions)) {

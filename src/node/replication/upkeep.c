@@ -20,7 +20,10 @@ enum err region_propose_home_move(struct region *r, const struct region_move *m,
 {
     if (clock_skew_blocks_writes(r))
         return ERR_REGION_CLOCK_SKEW;
-    uint32_t group = region_get_key_placement(r->n->machine.regions, m->prefix).group;
+    struct region_place place = region_get_key_placement(r->n->machine.regions, m->prefix);
+    /* A removed home may have had authentication on, so all regions count then. */
+    bool removed = place.home.len && region_find(region_active_table(r), place.home) < 0;
+    uint32_t group = removed ? 1 : place.group;
     if (m->kind == REGION_MOVE_FORCE && group && region_auth_is_off_but_on_in_peers(r->sync, group))
         return ERR_REGION_AUTH_OFF;
     buf_reset(&r->scratch);

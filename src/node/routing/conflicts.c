@@ -57,6 +57,22 @@ static void respond(struct call *call, struct json_answer *a)
     conflicts_query_other_regions(call, arena_take(&call->arena, &a->body));
 }
 
+/* True if the key holds a copy of the winning write, made when its prefix's rule changed. Without
+ * the original in its history, a region recognizes the copy by its time and author. */
+static bool holds_copy_of_winner(const struct machine *m, const struct region_conflict *c)
+{
+    const struct region_table *t = regions_current_table(m->regions);
+    struct span prefix = region_get_key_placement(m->regions, c->key).rule;
+    const struct region_rule *rule = t ? region_get_prefix_rule(t, prefix) : NULL;
+    const struct kv_version *first;
+    struct kv_stamp stamp;
+    return rule && rule->previous_group && !c->won.deleted && c->won.hlc <= rule->since &&
+           kv_distinct_versions(m->kv, c->key, 0, &first, 1) && kv_stamp_of(first, &stamp) &&
+           (stamp.hlc == c->won.hlc || stamp.hlc == rule->since + 1) &&
+           kv_updated_ms(first) == c->won.time_ms &&
+           span_equal(kv_author(m->kv, first), c->won.author);
+}
+
 /* True if the key still holds the write that won the conflict. Two special cases count as well. If
  * a deletion won, its tombstone may have been dropped. If the winning region's disk was rolled
  * back, it has replicated the write again with a new record number but the same timestamp. */
@@ -65,6 +81,8 @@ static bool winner_is_current(const struct machine *m, const struct region_confl
     struct region_entry now = region_get_key_entry(m->region, c->key);
     if (!now.version)
         return c->won.deleted || !c->won.number;
+    if (holds_copy_of_winner(m, c))
+        return true;
     if (now.origin == c->won.origin)
         return now.number == c->won.number;
     const struct region_table *t = regions_current_table(m->regions);

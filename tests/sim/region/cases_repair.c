@@ -553,7 +553,7 @@ static void restamp_keeps_later_writes(void)
 }
 
 /* C's writes reach A only after the restamp has begun. */
-static void restamp_keeps_writes_in_transit(void)
+static void restamp_with_writes_in_transit(bool restart)
 {
     federate(3);
     isolate(C);
@@ -571,10 +571,24 @@ static void restamp_keeps_writes_in_transit(void)
     run(2000);
     heal();
     UNTIL(regions_local_writer_id(site_table(A)) != origin);
+    if (restart) {
+        world.sites[A].log.at = world.sites[A].log.list.n;
+        site_restart(A);
+    }
     int during = put(C, "r/during");
     settle();
     HOLDS(shown(A, "r/before") == before && shown(A, "r/during") == during);
     HOLDS(shown(C, "r/corrected") == corrected);
+}
+
+static void restamp_keeps_writes_in_transit(void)
+{
+    restamp_with_writes_in_transit(false);
+}
+
+static void restamp_keeps_writes_under_a_new_leader(void)
+{
+    restamp_with_writes_in_transit(true);
 }
 
 static uint64_t timestamp_at_b(const char *key)
@@ -721,6 +735,7 @@ const struct directed directed_repair[] = {
     CASE(restamp_after_all_clocks_were_ahead),
     CASE(restamp_keeps_later_writes),
     CASE(restamp_keeps_writes_in_transit),
+    CASE(restamp_keeps_writes_under_a_new_leader),
     CASE(restamp_keeps_the_order_of_writes),
     CASE(restamp_survives_a_new_leader),
     CASE(repair_reaches_a_wrong_value),

@@ -257,9 +257,18 @@ static void begin_stalled_copy(const char *prefix, uint8_t kind)
     run(500);
 }
 
+static bool reports_doubtful_copy(void)
+{
+    for (int i = A; i <= C; i++)
+        if (region_sync_status(world.sites[i].sync).doubtful_copy_epoch)
+            return true;
+    return false;
+}
+
 static void check_nothing_reverted(void)
 {
     check_copies();
+    HOLDS(!reports_doubtful_copy());
     for (int i = A; i <= C; i++)
         HOLDS((has_newer(i) || !holds(i, "m/")) && !conflicts(i));
 }
@@ -343,19 +352,140 @@ static void old_region_keeps_its_keys_during_a_copy(void)
     check_copies();
 }
 
-/* The founder A and its heir C are both restored. Only B has the newer value. */
-static void outdated_copy_leaves_a_conflict(void)
+/* The founder A and its heir C both fail. Only B has the newer keys. */
+static void begin_copy_with_backups(void)
 {
     begin(3, "abc");
     settle();
     site_backup(A);
     site_backup(C);
     overwrite_and_delete(B);
+    HOLDS(!put_next(B));
     begin_stalled_copy("m/", REGION_REPLICATED);
-    site_set_back(A, true);
-    site_set_back(C, true);
+    world.links[C][A].slow = world.links[C][B].slow = true;
+}
+
+static void set_back_two(int first, int second, bool restore, int64_t pause_ms)
+{
+    begin_copy_with_backups();
+    site_set_back(first, restore);
+    run(pause_ms);
+    site_set_back(second, restore);
+    check_nothing_reverted();
+}
+
+static void two_restored_in_a_copy(void)
+{
+    set_back_two(A, C, true, 0);
+}
+
+static void two_reverted_in_a_copy(void)
+{
+    set_back_two(A, C, false, 0);
+}
+
+static void heir_restored_after_the_founder(void)
+{
+    set_back_two(A, C, true, 1000);
+}
+
+static void heir_restored_before_the_founder(void)
+{
+    set_back_two(C, A, true, 1000);
+}
+
+/* All regions are restored, and only B's backup has the newer value. */
+static void outdated_copy_leaves_a_conflict(void)
+{
+    begin_copy_with_backups();
+    site_backup(B);
+    for (int i = A; i <= C; i++)
+        site_set_back(i, true);
     finish();
     HOLDS(has_newer(B) || is_conflict(B, 0));
+    HOLDS(has(B, 3) || is_conflict(B, 3));
+    HOLDS(!has(B, 1) || reports_doubtful_copy());
+}
+
+/* Only the expelled heir has the newer keys when the founder copies its backup. */
+static void heir_expelled_in_a_copy(void)
+{
+    begin(3, "ab");
+    settle();
+    site_backup(A);
+    overwrite_and_delete(B);
+    HOLDS(!put_next(B));
+    begin_stalled_copy("m/", REGION_REPLICATED);
+    isolate(B);
+    HOLDS(!change(C, (struct region_change){ .kind = REGION_CHANGE_EXPEL, .name = site_name(B) }));
+    run(1000);
+    site_set_back(A, true);
+    UNTIL(reports_doubtful_copy());
+    finish();
+    HOLDS(is_conflict(B, 0) && is_conflict(B, 3));
+}
+
+static void founder_and_heir_lost_in_a_copy(void)
+{
+    struct span heir = site_name(C);
+    begin_copy_with_backups();
+    site_kill(A);
+    site_kill(C);
+    HOLDS(!change(B, (struct region_change){ .kind = REGION_CHANGE_REMOVE,
+                                             .name = site_name(A),
+                                             .names = &heir,
+                                             .n_names = 1,
+                                             .force = true }));
+    check_copies();
+}
+
+/* The backup predates the writer id that the first restore has created. */
+static void second_restore_is_no_fork(void)
+{
+    begin(3, "ab");
+    settle();
+    site_backup(A);
+    for (int round = 0; round < 2; round++) {
+        site_set_back(A, true);
+        check_copies();
+    }
+    HOLDS(table(A)->ended[table(A)->n_ended - 1].why == REGION_END_RESTORED);
+}
+
+static void restored_regions_catch_up_from_the_newest(void)
+{
+    begin(3, "");
+    for (int newest = A; newest <= C; newest++) {
+        finish();
+        for (int i = A; i <= C; i++)
+            site_backup(i);
+        HOLDS(!put_next(newest));
+        finish();
+        site_backup(newest);
+        for (int i = A; i <= C; i++) {
+            site_set_back(i, true);
+            world.links[newest][i].delay_ms = 300;
+        }
+        check_copies();
+        for (int i = A; i <= C; i++)
+            HOLDS(!region_sync_status(world.sites[i].sync).rollbacks);
+    }
+}
+
+static void backup_of_a_sole_holder_leaves_no_conflicts(void)
+{
+    begin(3, "ab");
+    HOLDS(!relist(A, "m/", REGION_REPLICATED, "a", true));
+    finish();
+    site_backup(A);
+    overwrite_and_delete(A);
+    HOLDS(!relist(A, "m/", REGION_REPLICATED, "ab", true));
+    finish();
+    isolate(A);
+    HOLDS(!change(B, (struct region_change){ .kind = REGION_CHANGE_EXPEL, .name = site_name(A) }));
+    run(3000);
+    site_set_back(A, true);
+    check_nothing_reverted();
 }
 
 static bool awaits_copy(int i)
@@ -411,6 +541,8 @@ static void new_region_during_a_copy(void)
     world.links[A][B].slow = world.links[A][C].slow = true;
     HOLDS(!relist(A, "m/", REGION_HOME, "", true));
     UNTIL(table(B)->cut);
+    HOLDS(add_region(B, C) == ERR_REGION_JOINING);
+    world.sites[B].machine.level = MACHINE_LEVEL_RESTORES - 1;
     HOLDS(!add_region(B, C));
     for (int tick = 0; tick < 300; tick++) {
         cut(A, C);
@@ -418,6 +550,33 @@ static void new_region_during_a_copy(void)
         HOLDS(!holds(C, "m/") || has(C, 0) || awaits_copy(C));
     }
     check_copies();
+}
+
+static void empty_replacement_during_a_copy(void)
+{
+    begin(3, "ab");
+    begin_stalled_copy("m/", REGION_REPLICATED);
+    site_kill(B);
+    HOLDS(!remove_region(A, B, true));
+    run(2000);
+    site_close(B);
+    memset(&world.sites[B], 0, sizeof(world.sites[B]));
+    site_open(B);
+    mend(B, C);
+    mend(A, B);
+    world.links[A][B].slow = true;
+    HOLDS(!add_region(A, B));
+    for (int tick = 0; tick < 100; tick++) {
+        if (site_in(B, 1))
+            cut(A, B);
+        run(TICK_MS);
+        HOLDS(!holds(B, "m/") || has(B, 0) || awaits_copy(B));
+    }
+    HOLDS(!site_in(B, 1) && add_region(C, B) == ERR_REGION_JOINING);
+    finish();
+    HOLDS(!add_region(A, B));
+    check_copies();
+    HOLDS(holds(B, "m/"));
 }
 
 static void last_region_changes_a_list(void)
@@ -624,6 +783,16 @@ const struct directed directed_table[] = { CASE(list_changes),
                                            CASE(heir_reverted_in_a_copy),
                                            CASE(unsent_copies_are_no_conflicts),
                                            CASE(outdated_copy_leaves_a_conflict),
+                                           CASE(heir_expelled_in_a_copy),
+                                           CASE(two_restored_in_a_copy),
+                                           CASE(two_reverted_in_a_copy),
+                                           CASE(heir_restored_after_the_founder),
+                                           CASE(heir_restored_before_the_founder),
+                                           CASE(founder_and_heir_lost_in_a_copy),
+                                           CASE(second_restore_is_no_fork),
+                                           CASE(restored_regions_catch_up_from_the_newest),
+                                           CASE(backup_of_a_sole_holder_leaves_no_conflicts),
+                                           CASE(empty_replacement_during_a_copy),
                                            CASE(old_region_keeps_its_keys_during_a_copy),
                                            CASE(unsent_copies_after_a_second_change),
                                            CASE(last_copy),

@@ -242,6 +242,8 @@ static void lead(int i)
                          &(struct region_io){ s, io_propose, io_ask, io_chain }, &world.settings);
     for (int j = 0; j < SITES; j++)
         s->sources[j] = anti_entropy_server_open(s->sync, site_name(j));
+    if (site_state(i) && region_cluster_id(site_state(i)) != s->cluster)
+        region_sync_on_backup_restored(s->sync);
     if (site_state(i))
         site_command(i, (struct region_command){ .kind = REGION_DO_CLOCK });
     region_sync_set_leader(s->sync, true);
