@@ -12,7 +12,9 @@ import {
   splitOf,
   toneOf,
   variantsOf,
+  withDefault,
   withPlan,
+  withVariants,
 } from "./flag_model.js";
 import { addButton, chip, cut, hint, iconButton, input, line, redraw, select } from "./parts.js";
 import { parse, same, syntaxFaults } from "./value.js";
@@ -87,6 +89,8 @@ export class FlagForm {
       value = input(!old ? "" : texts ? all[old] : JSON.stringify(all[old]), { class: "mono" });
     const nameField = field("Name", name),
       valueField = field("Value", value, texts ? "" : "As JSON. All variants have the same type.");
+    const setValue = (/** @type {any} */ to) =>
+      this.set(withVariants(this.d, { ...all, [name.value]: to }));
     const remove = () => {
       if (
         JSON.stringify([
@@ -96,7 +100,7 @@ export class FlagForm {
         ]).includes(JSON.stringify(old))
       )
         nameField.refuse(`${old} is still in use.`);
-      this.set({ variants: { ...all, [name.value]: undefined } });
+      setValue(undefined);
     };
     await dialog({
       title: old ? `Variant ${old}` : "New variant",
@@ -108,7 +112,7 @@ export class FlagForm {
           nameField.refuse("A variant needs a unique name.");
         for (const fault of texts ? [] : syntaxFaults("json", value.value))
           valueField.refuse(fault.text);
-        this.set({ variants: { ...all, [name.value]: texts ? value.value : parse(value.value) } });
+        setValue(texts ? value.value : parse(value.value));
       },
     });
     if (!same(all, variantsOf(this.d))) this.planned();
@@ -117,7 +121,7 @@ export class FlagForm {
   variantSection() {
     const { d } = this;
     const choose = (/** @type {string} */ to) => (
-      this.set({ defaultVariant: to || null }),
+      this.changed((this.d = withDefault(this.d, to || null))),
       (this.plan = planOf(this.d)),
       this.draw()
     );

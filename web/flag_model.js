@@ -115,8 +115,10 @@ export const peopleOf = (when) => {
 
 /** @type {(d: any) => Plan} */
 export const planOf = (d) => {
+  // A bare flag is not a split of 100%: it is also on for callers without a user ID.
+  if (isBare(d)) return { steps: [], rest: "on" };
   if (isShort(d)) {
-    const weight = isBare(d) ? WHOLE : Math.ceil(numberOf(d.percentage ?? 0) * 100);
+    const weight = Math.ceil(numberOf(d.percentage ?? 0) * 100);
     return {
       steps: d.target_users ? [{ when: people(d.target_users), then: "on" }] : [],
       rest: weight
@@ -169,6 +171,27 @@ export const withPlan = (d, { steps, rest }) => {
     };
   else if (rest !== null) next.targeting = typeof rest === "object" ? rest : { if: [true, rest] };
   return next;
+};
+
+/**
+ * Returns the definition with other variants. A bare flag is written out first, because "enabled"
+ * implies no rule in a flag that has variants.
+ * @type {(d: any, variants: Record<string, any>) => any}
+ */
+export const withVariants = (d, variants) => ({
+  ...(isBare(d) ? withPlan(d, planOf(d)) : d),
+  variants,
+});
+
+/**
+ * Returns the definition with another default variant. "percentage" splits users between "on" and
+ * the default, so that split is written out to keep each user's variant.
+ * @type {(d: any, defaultVariant: string | null) => any}
+ */
+export const withDefault = (d, defaultVariant) => {
+  const next = { ...d, defaultVariant },
+    plan = planOf(d);
+  return isShort(d) && splitOf(plan.rest) && defaultOf(d) !== "on" ? withPlan(next, plan) : next;
 };
 
 /**

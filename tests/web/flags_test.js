@@ -144,6 +144,43 @@ module.exports = {
     await close(page);
   },
 
+  async flags_keep_their_callers_through_unrelated_edits() {
+    const edits = {
+      async rule(page) {
+        await page.hit("Rule");
+        await page.enter("Attribute", "plan");
+        await page.enter("Value", "gold");
+      },
+      async people(page) {
+        await page.hit("People");
+        await page.keyboard.type("ann\n");
+      },
+      async variant(page) {
+        await page.hit("off false");
+        await page.hit("Change");
+      },
+      default: (page) => page.choose("Default variant", "on"),
+    };
+    const users = Array.from({ length: 20 }, (_, i) => ({ targetingKey: `u${i}` }));
+    for (const [edit, definition, callers] of [
+      ["rule", { enabled: true }, [{}, users[0]]],
+      ["people", { enabled: true }, [{}, users[0]]],
+      ["variant", { enabled: true }, [{}, users[0]]],
+      ["default", { percentage: 30 }, users],
+    ]) {
+      const name = `kept-${edit}`,
+        page = await opened(name, definition);
+      const results = () => Promise.all(callers.map((x) => variant(name, x)));
+      const before = await results();
+      await edits[edit](page);
+      await page.publish();
+      await page.see("published as version 2");
+      assert.deepStrictEqual(await results(), before, edit);
+      await close(page);
+      await api("DELETE", `flags/${name}`);
+    }
+  },
+
   async flags_with_variants_a_schedule_and_a_prerequisite() {
     await api("PUT", "flags/a-base", { enabled: true });
     const page = await opened("colour", {
