@@ -107,7 +107,8 @@ export function access(view) {
   function addUser() {
     const name = input(),
       password = passwordInput(),
-      nameField = field("Name", name);
+      nameField = field("Name", name),
+      created = new Set();
     ask(
       {
         title: "New user",
@@ -120,7 +121,7 @@ export function access(view) {
             "Up to 72 bytes. Without one, the user needs a certificate or single sign-on.",
           ),
         ],
-        submit: () => createUser(name.value, password.value, nameField),
+        submit: () => createUser(name.value, password.value, nameField, created),
       },
       () => `The user ${name.value} is created.`,
     );

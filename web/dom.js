@@ -68,12 +68,18 @@ export const field = (label, input, hint = "") => {
   return box;
 };
 
+// A subject of one word is usually a name, as in "eu is away", and keeps its case.
+const NAMED =
+  /^(?!(it|there|this|that|nothing|nobody|authentication) )\S+ (is|has|was|and|refuses|still) /;
+
 /**
  * A message of the server as a sentence.
  * @param {string} text
  */
 export const sentence = (text) =>
-  text.replace(/^[a-z](?=[a-z]* )/, (c) => c.toUpperCase()).replace(/[^.?!…]$/, "$&.");
+  text
+    .replace(/^[a-z](?=[a-z]* )/, (c) => (NAMED.test(text) ? c : c.toUpperCase()))
+    .replace(/[^.?!…]$/, "$&.");
 
 /**
  * A modal dialog. If submit throws, the dialog shows the message and stays open. Resolves with

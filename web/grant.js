@@ -40,15 +40,25 @@ export const userPath = (name) => `/v1/users/${encodeURIComponent(name)}`;
 /** @type {(name: string) => string} */
 export const rolePath = (name) => `/v1/roles/${encodeURIComponent(name)}`;
 
-/** @type {(name: string, password: string, nameField: any) => Promise<any>} */
-export const createUser = async (name, password, nameField) => {
+/**
+ * `created` holds the paths that the open dialog has created, so that it can retry after a failure.
+ * @type {(name: string, password: string, nameField: any, created: Set<string>) => Promise<any>}
+ */
+export const createUser = async (name, password, nameField, created) => {
   if (!name) nameField.refuse("A user needs a name.");
-  if (await find(userPath(name))) nameField.refuse(`${name} exists already.`);
-  await call("PUT", userPath(name), { roles: [] });
+  if (!(await find(userPath(name)))) await call("PUT", userPath(name), { roles: [] });
+  else if (!created.has(userPath(name))) nameField.refuse(`${name} exists already.`);
+  created.add(userPath(name));
   if (password) await call("POST", `${userPath(name)}?action=password`, { password });
   return { name, roles: [] };
 };
 export const passwordInput = () => input("", { type: "password", autocomplete: "new-password" });
+
+/** @type {(role: string) => Promise<string[]>} */
+const holdersOf = async (role) =>
+  (await get("/v1/users")).users.flatMap((/** @type {any} */ u) =>
+    u.roles.includes(role) ? u.name : [],
+  );
 
 /**
  * If no role is given, the dialog prompts for a user, and puts the permissions into a role for that
@@ -101,6 +111,7 @@ export async function giveAccess(users, role) {
     inheritance();
   }
   arrange();
+  const created = new Set();
   return dialog({
     title: role ? `Add permissions to ${role}` : "Give access",
     action: role ? "Add" : "Give access",
@@ -117,8 +128,14 @@ export async function giveAccess(users, role) {
         where = kind.value === "environment" ? environment.value : namespace.value;
       const exists = await find(rolePath(target));
       if (exists && !role) {
-        const owner = await find(userPath(user.value || name.value));
-        if (!owner?.roles.includes(target))
+        const holders = await holdersOf(target),
+          others = holders.filter((x) => x !== (user.value || name.value));
+        if (others.length)
+          userField.refuse(
+            `${others.join(", ")} would get this access through the role ${target}. ` +
+              "If you want that, add the permissions to the role.",
+          );
+        if (!holders.length && !created.has(rolePath(target)))
           userField.refuse(
             `The role ${target} exists already, and may allow more. Delete or assign it first.`,
           );
@@ -126,9 +143,12 @@ export async function giveAccess(users, role) {
       const person =
         !role &&
         (users.find((u) => u.name === user.value) ||
-          (await createUser(name.value, password.value, nameField)));
-      if (!exists) await call("PUT", rolePath(target), { grants: [], permissions: [] });
-      // The role is assigned first, so that a retry after a refused grant passes the check above.
+          (await createUser(name.value, password.value, nameField, created)));
+      if (!exists) {
+        await call("PUT", rolePath(target), { grants: [], permissions: [] });
+        created.add(rolePath(target));
+      }
+      // The role is assigned first, so that a refused grant leaves no unassigned role behind.
       if (person)
         await call("PUT", userPath(person.name), {
           roles: [...new Set([...(await get(userPath(person.name))).roles, target])],

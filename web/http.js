@@ -67,7 +67,7 @@ async function send(method, path, body, headers, signal) {
 async function refusal(answer) {
   let body = null;
   try {
-    body = await answer.json();
+    body = JSON.parse(await answer.text(), exact);
   } catch {
     /* not JSON: the status says it */
   }

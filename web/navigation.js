@@ -6,6 +6,7 @@ import { chip, cut, segments, update } from "./parts.js";
 import { MANUAL, VIEWS } from "./views.js";
 
 const THEME = "confman.theme";
+const BADGE_MAX = 99; // a phone's tab bar has no room for more digits
 const ON_PHONE = ["overview", "configs", "flags", "services"];
 
 export const side = h("nav", { class: "side", "aria-label": "Views" });
@@ -23,7 +24,8 @@ setTheme(localStorage.getItem(THEME) || "system");
 function badge(name) {
   const found = health.problems.filter((p) => name === "overview" || p.view === name);
   const n = countProblems(found) || health.waiting[name];
-  return n > 0 && chip(count(n), found.length ? found[0].tone : "accent");
+  const text = n > BADGE_MAX ? `${BADGE_MAX}+` : count(n);
+  return n > 0 && chip(text, found.length ? found[0].tone : "accent");
 }
 
 /** @param {string} current @param {{session: () => any, help: () => any}} actions */

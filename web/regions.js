@@ -139,12 +139,20 @@ function addRegion(first) {
           ),
     ],
     action: first ? "Name it" : "Add",
-    submit: () =>
-      call(
+    submit: async () => {
+      const chosen = name.value.trim(),
+        { regions } = await get("/v1/regions");
+      // The same request replaces the addresses of an existing region.
+      if (!first && regions.some((/** @type {any} */ r) => r.name === chosen))
+        throw new Error(
+          `${chosen} is a region already. To change its addresses, use confman region add.`,
+        );
+      return call(
         "PUT",
-        `/v1/regions/${encodeURIComponent(name.value.trim())}`,
+        `/v1/regions/${encodeURIComponent(chosen)}`,
         first ? {} : { peers: peers.value.split(/[\s,]+/).filter(Boolean) },
-      ),
+      );
+    },
   });
 }
 

@@ -1,6 +1,6 @@
 // Rolling back to a time or a revision, and undoing an event of the timeline.
 import { h, clock, dialog, field, localTime, note, orStay } from "./dom.js";
-import { call, queryOf } from "./http.js";
+import { call, peek, queryOf } from "./http.js";
 import { checkbox, input, select } from "./parts.js";
 import { DRAFT_MAX, review, withFaults } from "./publish.js";
 import { withInherited } from "./environments.js";
@@ -28,6 +28,21 @@ const scopeOf = ({ kind = "config,flag,flagset,environment", environment, prefix
 export const planOf = (body) =>
   sender(body)({ dry_run: "draft", confirm: true, force: true }).catch(withFaults);
 
+// The timeline shows each transaction of a batch as an event, but does not name the batch.
+async function batchWarning({ by, time, revision, undo }) {
+  const batch = (await peek("/v1/batches?limit=100"))?.items.find(
+    (b) =>
+      b.by === (by || "anonymous") &&
+      (b.environment ?? undo.environment) === undo.environment &&
+      Date.parse(b.began_at) <= Date.parse(time) &&
+      revision <= b.revision,
+  );
+  return batch
+    ? ` That may be only a part of a larger change. To undo all of it, ` +
+        `run confman batch undo ${batch.id}.`
+    : "";
+}
+
 /** @param {any} event of /v1/timeline */
 export async function undo(event) {
   // If a key has changed since the event, the review says so.
@@ -44,7 +59,8 @@ export async function undo(event) {
     reason: `Undo of revision ${event.revision}`,
     summary:
       `This undoes what ${event.by || "anonymous"} changed at ` +
-      `${clock(event.time)}${newer ? ", and newer changes too" : ""}.`,
+      `${clock(event.time)}${newer ? ", and newer changes too" : ""}.` +
+      (await batchWarning(event)),
     said: `${keys.length === 1 ? keys[0] : "The change"} is rolled back in ${environment}.`,
   });
 }

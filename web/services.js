@@ -228,11 +228,17 @@ function registerIn(namespace) {
       if (!host.value) fields[1].refuse("Enter an address or a host name.");
       if (!/^[1-9]\d*$/.test(port.value) || Number(port.value) > 65535)
         fields[2].refuse("A port is a number from 1 to 65535.");
+      const named = { name: service.value, namespace: ns.value || DEFAULT_NS },
+        at = { host: host.value, port: Number(port.value) };
+      // Registering an instance again would remove its tags and checks.
+      /** @type {Instance[]} */
+      const present = await get(explainPath(named));
+      if (present.some((x) => endpointOf(x) === endpointOf(at)))
+        fields[1].refuse(`${named.name} has an instance at ${endpointOf(at)} already.`);
       await call("POST", "/v1/register", {
-        ns: ns.value || DEFAULT_NS,
-        service: service.value,
-        host: host.value,
-        port: Number(port.value),
+        ns: named.namespace,
+        service: named.name,
+        ...at,
         ttl_s: 0,
       });
       note(`${service.value} is registered.`);

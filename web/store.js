@@ -1,6 +1,6 @@
 // A live copy of the configs or flags of some environments. Each environment's own are read once;
 // inheritance is worked out here.
-import { get, queryOf } from "./http.js";
+import { get, peek, queryOf } from "./http.js";
 import { grantedPrefixes } from "./rights.js";
 import { subscribe } from "./stream.js";
 
@@ -41,6 +41,16 @@ export class Store {
     this.chains = new Map();
     this.sources = new Map(); // by environment: {items, loading, more, error, ends}
     view.onClose(() => this.sources.forEach((x) => x.ends.forEach((end) => end())));
+    view.every(POLL_MS, () => this.readParents());
+  }
+  // A subscription to an environment's own values does not report a change of its parent.
+  async readParents() {
+    this.known = (await peek("/v1/environments"))?.items ?? this.known;
+    const isCurrent = ([name, chain]) => chain.join("/") === chainOf(this.known, name).join("/");
+    if ([...this.chains].every(isCurrent)) return;
+    this.chains.clear();
+    this.sorted = null;
+    this.notify();
   }
   chain(environment) {
     if (!this.chains.has(environment))

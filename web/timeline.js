@@ -172,6 +172,24 @@ const undoable = (e) =>
   Boolean(e.undo) &&
   e.undo.keys.every((/** @type {string} */ key) => can("propose", { ...e.undo, key }));
 
+/** @type {(event: any) => any[]} */
+const undoAdvice = (e) =>
+  e.more
+    ? [
+        "This change is too large for Undo. If ",
+        h("code", {}, "confman batch list"),
+        " shows it, use ",
+        h("code", {}, "confman batch undo"),
+        `. Otherwise roll its prefix back to revision ${e.revision - 1}, ` +
+          "which also reverts later changes there.",
+      ]
+    : [
+        e.changes.length > 1
+          ? "This cannot be undone in one step."
+          : "It has been changed again since.",
+        " Choose a version to roll back to in the history.",
+      ];
+
 /** @param {import("./view.js").View} view */
 export async function timeline(view) {
   const names = (await environments(view.get("environment"))).map((x) => x.name);
@@ -330,6 +348,7 @@ export async function timeline(view) {
       body: [
         proposer(e) && hint(`Proposed by ${proposer(e)}`),
         e.change_log && h("p", {}, `“${e.change_log}”`),
+        !e.undo && hasValue(first) && hint(undoAdvice(e)),
         changes.map((c, i) =>
           h(
             "div",
@@ -345,14 +364,6 @@ export async function timeline(view) {
         ),
         e.more && hint(`and ${plural(e.more, "more change")}`),
         clients && clients.node,
-        !e.undo &&
-          hasValue(first) &&
-          hint(
-            changes.length > 1
-              ? "This cannot be undone in one step."
-              : "It has been changed again since.",
-            " Choose a version to roll back to in the history.",
-          ),
       ],
       footer: undoable(e)
         ? button("Undo…", () => back(id), { class: "danger-text" })

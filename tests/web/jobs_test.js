@@ -1,7 +1,7 @@
 // Ten everyday jobs in the demo shop, each from the overview. A step is a click, or one field
 // filled in. With KEYBOARD=1 every control is reached by Tab and arrows instead.
 const assert = require("node:assert");
-const { cell, close, openShop, row, rows, becomes } = require("./browser.js");
+const { api, cell, close, open, openShop, row, rows, becomes } = require("./browser.js");
 
 const PROD = -1,
   FLAG_PROD = 4; // columns
@@ -152,6 +152,26 @@ module.exports = {
     await page.see("The role user-leaver exists already");
     assert.equal((await page.api("users/leaver")).roles, undefined);
     await close(page);
+  },
+
+  async job_give_access_retries_and_reaches_one_user() {
+    const page = await open("#/access");
+    await page.hit("Give access");
+    await page.enter("Name", "retry");
+    await page.enter("Password", "x".repeat(73));
+    await page.hit("Give access");
+    await page.locator("dialog .problem").waitFor();
+    await page.enter("Password", "shorter");
+    await page.hit("Give access");
+    await page.see("retry has access to");
+    await api("PUT", "users/deputy", { roles: ["user-retry"] });
+    await page.hit("Give access");
+    await page.choose("User", "retry");
+    await page.hit("Give access");
+    await page.see("deputy would get this access");
+    await close(page);
+    for (const path of ["users/retry", "users/deputy", "roles/user-retry"])
+      await api("DELETE", path);
   },
 
   async job_import_starts_at_the_selected_prefix() {

@@ -35,6 +35,16 @@ module.exports = {
     await close(page);
   },
 
+  async regions_are_not_added_twice() {
+    const page = await open("#/regions", {}, BASE);
+    await page.hit("Add region");
+    await page.enter("Name", "eu");
+    await page.enter("Peer addresses", new URL(BASE).host);
+    await page.hit("Add");
+    await page.see("eu is a region already.");
+    await close(page);
+  },
+
   async regions_are_not_changed_from_an_outdated_dialog() {
     const page = await open("#/regions", {}, BASE);
     const share = async (regions) => {

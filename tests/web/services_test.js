@@ -40,6 +40,12 @@ module.exports = {
     await page.enter("Port", new URL(page.url()).port);
     await page.hit("Register");
     await page.see("2 of 3 instances are up");
+    await page.hit("Register");
+    await page.enter("Service", "self");
+    await page.enter("Host", "127.0.0.1");
+    await page.enter("Port", new URL(page.url()).port);
+    await page.hit("Register");
+    await page.see("self has an instance at");
     await close(page);
   },
 

@@ -117,6 +117,56 @@ module.exports = {
     await api("DELETE", "environments/stale-empty");
   },
 
+  async stale_inheritance_is_updated() {
+    await put("heirloom", "from-elder", "string", "elder");
+    await api("PUT", "environments/heir", {});
+    const page = await open("#/configs?show=heir&everywhere=1&prefix=heirloom");
+    await row(page, "heirloom").waitFor();
+    await api("PUT", "environments/heir", { parent: "elder" });
+    await page.see("from-elder");
+    await close(page);
+    await api("DELETE", "environments/heir");
+    await api("DELETE", "config/heirloom?environment=elder");
+  },
+
+  async refusals_keep_names_and_digits() {
+    const page = await open("#/configs");
+    const body = '{"detail":"eu is away","value":9007199254740993}';
+    await page.route("**/v1/refused", (route) => route.fulfill({ status: 409, body }));
+    const seen = await page.evaluate(async () => {
+      const { get } = await import("./http.js");
+      return get("/v1/refused").catch((e) => [e.message, JSON.stringify(e.body)]);
+    });
+    assert.deepStrictEqual(seen, ["eu is away.", body]);
+    await close(page);
+  },
+
+  async parts_of_a_batch_point_to_its_undo() {
+    const { batch } = await replace("parts/", filled(130, 1));
+    const page = await open("#/timeline?find=parts/");
+    await page.hit("Undo…");
+    await page.see(`confman batch undo ${batch}.`);
+    await page.hit("Cancel");
+    await page.pick(row(page, "39 more").first());
+    await page.see("too large for Undo");
+    await close(page);
+    await api("POST", "rollback?confirm=true", { batch });
+  },
+
+  async badges_fit_the_tab_bar() {
+    const page = await open("#/configs", { viewport: { width: 390, height: 800 } });
+    const overflow = await page.evaluate(async () => {
+      const { health } = await import("./health.js");
+      const { drawNavigation, tabbar } = await import("./navigation.js");
+      health.problems = [{ view: "services", tone: "bad", count: 2000 }];
+      drawNavigation("configs", {});
+      const badge = tabbar.querySelector('[href="#/services"] .chip');
+      return badge.getBoundingClientRect().right - badge.parentNode.getBoundingClientRect().right;
+    });
+    assert.ok(overflow <= 0, `${overflow} px`);
+    await close(page);
+  },
+
   async stale_drafts_are_not_deleted() {
     const draft = (value) => ({ changes: [{ key: "stale", value }] });
     const { id } = await api("POST", "drafts", draft(1));

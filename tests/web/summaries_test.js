@@ -38,7 +38,7 @@ module.exports = {
     await page.goto(page.url().replace("icon.svg", "#/overview"));
     await page.see("The rollout of failed/0 is");
     assert.strictEqual(await page.getByText("The rollout of failed/1 is").count(), 0);
-    const badge = page.locator(".tabbar .chip", { hasText: /\d{3}/ }).first();
+    const badge = page.locator(".tabbar .chip", { hasText: "99+" }).first();
     await becomes(() => badge.evaluate((x) => x.offsetWidth > x.offsetHeight), true);
     await close(page);
   },
