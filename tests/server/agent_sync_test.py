@@ -9,6 +9,8 @@ import socket
 import subprocess
 import threading
 
+import pytest
+
 from lib.agent import Agent
 from lib.discovery import SECONDS, DiscoveryTest
 from lib.node import confman_bin, wait_until
@@ -60,6 +62,19 @@ class DriftTest(DiscoveryTest):
 
     def overwrite(self, **fields):
         self.must("PUT", "catalog/register", {"Node": "host-a", "Address": "127.0.0.1", **fields})
+
+    @pytest.mark.check
+    def test_the_agent_starts_and_stops_under_a_rate_limit(self) -> None:
+        self.must("PUT", "/v1/quotas/user/", {"rate": 3})
+        agent = Agent("127.0.0.1:%d" % self.node.consul_port,
+                      files={"web.json": {"service": {"name": "web"}}})
+        self.addCleanup(agent.close)
+        agent.start()
+        wait_until(lambda: agent.call("PUT", "agent/service/register", {"Name": "db"})[0] == 429,
+                   SECONDS, "a client reaches the limit")
+        agent.stop()
+        self.assertNotIn("429", agent.log())
+        self.assertIn("is deregistered", agent.log())
 
     def test_a_member_drops_writes_that_the_agent_has_abandoned(self):
         def abandon(path, body=""):

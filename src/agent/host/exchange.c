@@ -7,6 +7,8 @@
 enum {
     IDLE_MS = 20000, /* well below the time after which members and proxies close a connection */
     IDLE_MAX = 8,
+    RATE_PAUSE_MS = 1100, /* The lowest rate is one request a second. */
+    UNPACED_MS = 10000,
 };
 
 struct member_connection {
@@ -235,6 +237,33 @@ static bool is_from_proxy(const struct http1_response *r)
     return r->status >= 502 && r->status <= 504 && !http1_response_header(r, "x-consul-reason").len;
 }
 
+static void send_after_pause(void *context)
+{
+    struct exchange *x = context;
+    x->server = x->agent->servers.current;
+    attempt(x);
+}
+
+/* Schedules a second attempt of a rate-limited request, and returns true if it did. Without the
+ * pause, a sequence of requests that is longer than the limit's burst would never complete.
+ *
+ * If the second attempt is refused too, other clients are using up the rate. The agent then stops
+ * pausing for a while, because each pause delays the check results of all its services. */
+static bool pause_if_rate_limited(struct exchange *x, const struct http1_response *r)
+{
+    struct agent *a = x->agent;
+    if (!x->paced || r->status != 429)
+        return false;
+    if (x->was_rate_limited)
+        a->sync.unpaced_until_ms = loop_now_ms(a->loop) + UNPACED_MS;
+    if (loop_now_ms(a->loop) < a->sync.unpaced_until_ms)
+        return false;
+    x->was_rate_limited = true;
+    close_connection(x->connection);
+    agent_set_timer(a, &x->timer, RATE_PAUSE_MS, send_after_pause, x);
+    return true;
+}
+
 static void on_event(void *context, const struct dial_event *event)
 {
     struct member_connection *c = context;
@@ -259,7 +288,7 @@ static void on_event(void *context, const struct dial_event *event)
         fail(x, "the answer is too large", false);
     else if (p == HTTP1_COMPLETE && is_from_proxy(&r))
         fail(x, http_status_text(r.status), false);
-    else if (p == HTTP1_COMPLETE)
+    else if (p == HTTP1_COMPLETE && !pause_if_rate_limited(x, &r))
         deliver(c, &r);
 }
 
@@ -311,7 +340,7 @@ void agent_upstream_send_request(struct agent *a, struct exchange *x, struct spa
     x->agent = a;
     x->server = x == &a->sync.heartbeat && a->no_quorum ? a->sync.next_to_ask : a->servers.current;
     x->tried = 0;
-    x->sent = x->abandoned = false;
+    x->sent = x->abandoned = x->was_rate_limited = false;
     buf_open(&x->request, &cli_heap);
     buf_format(&x->request, "%.*s %.*s HTTP/1.1\r\n%.*scontent-length: %zu\r\n\r\n",
                SPAN_ARG(method), SPAN_ARG(target), SPAN_ARG(headers), body.len);

@@ -74,6 +74,8 @@ struct exchange {
     int64_t timeout_ms; /* applies to each member that is tried */
     /* True if the request may be retried at another member even after it was sent. */
     bool repeatable;
+    /* True if a rate-limited request is sent once more, after a pause. */
+    bool paced;
     /* When a blocking query's wait ends. A retry waits only for the remaining time. */
     int64_t wait_end_ms;
     char why[TCP_WHY_MAX + TCP_ADDRESS_MAX];
@@ -84,7 +86,8 @@ struct exchange {
     struct agent *agent; /* NULL unless the exchange is running */
     struct buf request;
     size_t tried;
-    struct member_connection *connection;
+    bool was_rate_limited;
+    struct member_connection *connection; /* NULL during the pause after a rate limit */
     struct loop_timer timer;
 };
 
@@ -382,7 +385,8 @@ struct agent_sync {
     /* True if a definition file has changed a service's name since the agent last began to compare
      * its entries with the catalog. */
     bool renamed;
-    bool paused; /* Sending is paused until the next comparison with the catalog. */
+    int64_t unpaced_until_ms; /* Until then, a rate-limited request fails without a pause. */
+    bool paused;              /* Sending is paused until the next comparison with the catalog. */
     /* A client's write is sent next. Clients' writes alternate with the agent's own requests. */
     bool clients_turn;
     /* `kind` and `id` identify the service, check or maintenance that the agent is currently

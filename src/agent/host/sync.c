@@ -48,9 +48,11 @@ void agent_sync_send(struct agent *a, const char *method, struct span path, stru
                      void (*done)(struct exchange *x, const struct http1_response *r))
 {
     struct agent_sync *s = &a->sync;
-    s->exchange = (struct exchange){
-        .done = done, .context = a, .timeout_ms = AGENT_REQUEST_MS, .repeatable = true
-    };
+    s->exchange = (struct exchange){ .done = done,
+                                     .context = a,
+                                     .timeout_ms = AGENT_REQUEST_MS,
+                                     .repeatable = true,
+                                     .paced = true };
     /* Use a short timeout until heartbeats start, because nothing else would detect a hung
      * member. */
     if (!a->joined && s->step <= STEP_MAINTENANCE)

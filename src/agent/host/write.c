@@ -281,6 +281,7 @@ static void send_write(struct client_write *w)
                                      c->name);
     }
     agent_sync_send(a, "PUT", path, w->token, body, on_response);
+    a->sync.exchange.paced = false; /* A client must see its own rate limit. */
 }
 
 /* Returns the error status, if any, for a write that a member would accept but the agent cannot
