@@ -1,6 +1,7 @@
 """A new token, a new or lost role, or a deleted policy never lifts a limit of a Vault token."""
 import json
 import unittest
+import urllib.request
 from base64 import b64encode
 from hashlib import sha256
 
@@ -118,6 +119,19 @@ class DenyTest(unittest.TestCase):
             self.assertEqual((token.status(OPEN), token.status(HIDDEN)), (200, 403))
         self.root.write("sys/policy/bob", policy=rule(OPEN, "read"))
         self.assertEqual([over_rest(t) for t in tokens], [200, 200])
+
+    def test_a_new_deny_ends_a_watch_before_its_next_event(self) -> None:
+        token = self.user("wanda").token
+        self.root.native("PUT", "roles/wanda",
+                         grants=[dict(environment="default", prefix="w/", verbs=["read"])])
+        request = urllib.request.Request(self.root.node.url + "/v1/watch?prefix=w/",
+                                         headers={"Authorization": "Bearer " + token})
+        with urllib.request.urlopen(request, timeout=60) as watch:
+            self.root.write("sys/policy/wanda", policy=rule(HIDDEN, "deny"))
+            self.root.native("PUT", "config/w/late", value=1)
+            events = watch.read()
+        self.assertIn(b"denied", events)
+        self.assertNotIn(b"w/late", events)
 
     def test_a_policy_binds_a_role_in_any_letter_case(self):
         parent = self.user("Shop")

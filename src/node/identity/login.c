@@ -7,6 +7,7 @@
 #include "base/crc.h"
 #include "base/text.h"
 #include "core/bearer/bearer.h"
+#include "core/keys/keys.h"
 #include "core/region/table.h"
 #include "node/identity/revoke.h"
 #include "node/identity/ticket.h"
@@ -889,12 +890,13 @@ enum err login_recheck_credential(struct call *call)
 }
 
 /* True if this key-value change can invalidate a credential. Creating a key cannot, unless the key
- * records a logout. */
+ * records a logout or is a Vault policy: a token with a "deny" rule is valid only in Vault's API. */
 static bool may_revoke(const struct node *n, const struct kv_version *v)
 {
     struct span key = kv_key(v);
     bool fresh = !v->tombstone && kv_is_creation(v);
     return (!fresh && span_starts(key, SPAN(ACCOUNT_ROOT))) ||
+           span_starts(key, keys_prefix(KEYS_POLICY)) ||
            (v->tombstone && span_starts(key, SPAN(BEARER_TOKENS))) || revocation_is_in_effect(n, v);
 }
 
