@@ -890,7 +890,8 @@ enum err login_recheck_credential(struct call *call)
 }
 
 /* True if this key-value change can invalidate a credential. Creating a key cannot, unless the key
- * records a logout or is a Vault policy: a token with a "deny" rule is valid only in Vault's API. */
+ * records a logout or is a Vault policy: a token with a "deny" rule is valid only in Vault's
+ * API. */
 static bool may_revoke(const struct node *n, const struct kv_version *v)
 {
     struct span key = kv_key(v);
