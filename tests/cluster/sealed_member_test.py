@@ -7,6 +7,8 @@ import pytest
 
 from lib.cluster import Cluster
 from lib.node import confman_bin, confman_only, wait_until
+from lib.region_secrets import new_shares, put, reads, unseal
+from lib.regions import Federation, eventually, request
 from lib.seal import make_key
 from lib.secret_kit import SecretsCase
 
@@ -78,3 +80,43 @@ class NewKeyFileTest(unittest.TestCase):
                     self.secret(writer, "put", "during", "k=v")
                     self.secret(reader, "get", "during")
         self.secret(b, "get", "before")
+
+
+@confman_only
+@pytest.mark.check
+class RegionsTest(unittest.TestCase):
+    def test_new_shares_replace_those_already_entered(self) -> None:
+        eu, us = self.enterContext(Federation(eu=1, us=1)).join()
+        put(eu, "db")
+        old = eu.do("POST", "seal/init", dict(shares=5, threshold=3, renew=True)).json["keys"]
+        eventually(lambda: us.get("seal").get("threshold") == 3)
+        for share in old[:2]:
+            us.do("POST", "seal/unseal", dict(share=share))
+        new = new_shares(eu, renew=True)
+        eventually(lambda: us.get("seal")["threshold"] == 2)
+        unseal(us, new)
+        self.assertTrue(reads(us, "db"))
+
+    def test_a_sealed_follower_passes_forwarded_requests_to_its_leader(self) -> None:
+        both = self.enterContext(Federation(eu=2, us=1))
+        eu, us = both.join()
+        put(us, "db")
+        status = eu.door.status(30)
+        leader, follower = eu.members[::1 if status.leader == status.header.member_id else -1]
+        # With only this address, us must send its requests to the follower.
+        eu.cli("region", "add", "eu", "--peer", follower.peer)
+        both.settle()
+        self.assertLess(request(follower.port, "POST", "/v1/seal/seal").status, 300)
+        eventually(lambda: us.ask("GET", "secrets/db?consistency=home").status == 200)
+        self.assertTrue(reads(us, put(us, "forwarded")))
+
+        write = "PUT", "secrets/db?consistency=GLOBAL_QUORUM", dict(data=dict(k="v"))
+        eventually(lambda: us.do(*write)
+                   and leader.metrics()["confman_region_quorums_early_total"],
+                   "the leader asks the other region for its vote")
+        us.do(*write, Idempotency_Key="once")
+        self.assertEqual(us.ask(*write, Idempotency_Key="once").status, 409)
+
+        request(leader.port, "POST", "/v1/seal/seal")
+        self.assertIn("sealed on member %s of region eu" % leader.name,
+                      us.cli("secret", "put", "db", "k=v", status=1))

@@ -125,7 +125,10 @@ void remote_region_on_disconnect(struct region *r, struct remote *x, const char 
              slog_quote(x->url), slog_quote(why));
     if (strcmp(why, feed_refusal_text(x->refusal)) != 0)
         x->refusal = 0;
-    snprintf(x->error, sizeof(x->error), "%s: %s", x->url, why);
+    if (span_starts(span_text(why), span_text(x->url)))
+        snprintf(x->error, sizeof(x->error), "%s", why);
+    else
+        snprintf(x->error, sizeof(x->error), "%s: %s", x->url, why);
     dial_next_url(r, x);
 }
 

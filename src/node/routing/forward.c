@@ -9,6 +9,10 @@
 
 enum { HEADERS_MAX = 256 }; /* per request */
 
+/* Marks another region's request that a sealed member has passed to its leader. The leader must
+ * handle it like one that came directly from that region. */
+#define SEALED_HEADER "x-confman-sealed-member"
+
 static void put_header(struct buf *out, struct span name, struct span value)
 {
     buf_sized(out, name);
@@ -32,7 +36,8 @@ static bool is_stripped_header(struct span name)
 {
     static const char *const names[] = {
         "authorization",  "proxy-authorization", "cookie",       "token",     "x-vault-token",
-        "x-consul-token", "confirm_deletions",   SESSION_HEADER, HOPS_HEADER, AUTH_HEADER
+        "x-consul-token", "confirm_deletions",   SESSION_HEADER, HOPS_HEADER, AUTH_HEADER,
+        SEALED_HEADER
     };
     for (size_t i = 0; i < sizeof(names) / sizeof(*names); i++)
         if (span_is(name, names[i]))
@@ -118,6 +123,9 @@ void forward_request(struct regional *x, const struct http_request *r, struct sp
     put_number(&headers, AUTH_HEADER, auth_enabled(n->machine.auth));
     put_number(&headers, "confirm_deletions", x->confirm_deletions);
     put_header(&headers, SPAN(SESSION_HEADER), session_encode_tokens(&x->session, &x->call->arena));
+    if (x->call->rest && x->call->rest->secret &&
+        span_equal(x->target, regions_local_name(n->machine.regions)))
+        put_number(&headers, SEALED_HEADER, 1);
     /* The receiver reads the first header of this name, so both regions log the same ID. */
     put_header(&headers, SPAN(REQUEST_ID_HEADER), call_request_id(x->call));
     /* Forward the idempotency key of a GLOBAL_QUORUM request. If the outcome is unknown, the
@@ -429,7 +437,8 @@ void forward_handle_incoming(struct node *n, struct region_caller caller, struct
         call->http.method = SPAN("POST");
         call->http.body = SPAN_NONE;
     }
-    x->from_here = span_equal(from, regions_local_name(n->machine.regions));
+    x->from_here = span_equal(from, regions_local_name(n->machine.regions)) &&
+                   !http_header_find(&call->http, SEALED_HEADER, &(struct span){ 0 });
     x->has_id = r->key.len == sizeof(x->id);
     if (x->has_id)
         memcpy(x->id, r->key.data, sizeof(x->id));

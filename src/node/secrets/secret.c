@@ -1,5 +1,7 @@
 /* Executes requests on secrets, namespace settings and the seal, for both the REST API and the
  * Vault API. */
+#include "base/text.h"
+#include "core/region/table.h"
 #include "node/secrets/secret_int.h"
 #include "api/rest/secret/secret.h"
 #include "base/siphash.h"
@@ -613,6 +615,21 @@ static void on_written(struct call *call, struct secret_work *w)
         cipher_wipe((void *)(uintptr_t)a.names[i].data, a.names[i].len);
 }
 
+/* The client of a forwarded request cannot know which member is sealed, so the error names it. */
+static void refuse_sealed(struct call *call)
+{
+    const struct node *n = call->node;
+    struct buf text;
+    if (!call->from->relayed) {
+        fail_request(call, ERR_SEALED);
+        return;
+    }
+    buf_open(&text, &call->node->alloc);
+    buf_format(&text, "secrets are sealed on member %s of region %.*s; unseal it first",
+               n->params.name, SPAN_ARG(regions_local_name(n->machine.regions)));
+    secrets_refuse(call, ERR_SEALED, arena_take_text(&call->arena, &text));
+}
+
 void secrets_execute_request(struct call *call)
 {
     const struct secret_ask *a = call->rest->secret;
@@ -628,7 +645,7 @@ void secrets_execute_request(struct call *call)
     else if (a->verb == SECRET_EXPORT || a->verb == SECRET_IMPORT)
         copy_seal(call, call->secret);
     else if (a->verb != SECRET_INIT && !seal_is_unsealed(call->node))
-        fail_request(call, ERR_SEALED);
+        refuse_sealed(call);
     else /* A read uses the stack, because the call's arena would have to be wiped. */
         execute_request(call, a->verb == SECRET_GET ? &of_read : call->secret);
 }

@@ -26,6 +26,7 @@ struct seal {
     uint8_t keys[SEAL_KEYS][CIPHER_KEY], ids[SEAL_KEYS][CIPHER_ID];
     uint8_t shares[SECRET_SHARES_MAX][SECRET_SHARE_BYTES]; /* unseal shares received so far */
     size_t n_shares;
+    uint8_t shares_seal_id[CIPHER_ID]; /* the seal for which those shares were entered */
     uint8_t lost_shares[SECRET_SHARES_MAX][SECRET_SHARE_BYTES]; /* of a seal that lost a conflict */
     size_t n_lost_shares;
     bool by_hand;            /* sealed by an operator; stays sealed until an explicit unseal */

@@ -81,6 +81,12 @@ static void forget_shares(struct seal *s)
     s->n_shares = s->n_lost_shares = 0;
 }
 
+static void forget_shares_of_replaced_seal(struct seal *s, const struct secret_seal *config)
+{
+    if (s->n_shares && memcmp(s->shares_seal_id, config->id, CIPHER_ID) != 0)
+        forget_shares(s);
+}
+
 void seal_wipe_keys(struct node *n)
 {
     struct seal *s = seal_of(n);
@@ -132,6 +138,7 @@ static void on_seal_changed(struct node *n)
     bool of_file = e == ERR_NOT_FOUND;
     bool of_transit = e == ERR_OK && config.type == SECRET_SEAL_TRANSIT;
     seal_forget_replaced_keys(n);
+    forget_shares_of_replaced_seal(s, &config);
     if (!s->by_hand && !seal_is_unsealed(n) && of_file && n->params.seal_key_file[0]) {
         seal_wipe_keys(n);
         (void)seal_load_key_file(n);
@@ -353,6 +360,8 @@ enum err seal_add_share(struct node *n, const struct secret_seal *config, struct
     uint8_t share[SECRET_SHARE_BYTES], key[CIPHER_KEY];
     if (!read_share(n, text, share))
         return ERR_SHARE;
+    forget_shares_of_replaced_seal(s, config);
+    memcpy(s->shares_seal_id, config->id, CIPHER_ID);
     bool duplicate = false;
     for (size_t i = 0; i < s->n_shares; i++)
         duplicate |= s->shares[i][SECRET_KEY_BYTES] == share[SECRET_KEY_BYTES];
