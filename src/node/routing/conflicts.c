@@ -123,6 +123,10 @@ static void write_summary(struct call *call, struct jsonw *w, struct span key, s
         jsonw_put_text(w, "summary", SPAN("an encrypted transit key"));
         return;
     }
+    if (span_is(key, SECRET_SEAL))
+        jsonw_put_text(w, "summary", SPAN("the encrypted root keys"));
+    if (span_equal(key, keys_prefix(KEYS_CLUSTER_CA)))
+        jsonw_put_text(w, "summary", SPAN("the cluster CA, with its encrypted key"));
     if (span_starts(key, SPAN(SECRET_SEAL "/")))
         jsonw_put_text(w, "summary", SPAN("the encrypted keys of a namespace"));
     if (span_starts(key, keys_prefix(KEYS_MESH_CA)) ||
