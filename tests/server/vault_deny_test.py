@@ -17,6 +17,8 @@ def rule(path, *capabilities):
 
 @confman_only
 class DenyTest(unittest.TestCase):
+    root: Confman
+
     @classmethod
     def setUpClass(cls):
         cls.root = root = Confman()
