@@ -11,6 +11,7 @@ import pytest
 
 from lib.machines import Site
 from lib.node import confman_only, wait_until
+from lib.regions import Federation
 
 WAIT_S = 60
 
@@ -144,6 +145,17 @@ class RegionsByToken(unittest.TestCase):
         wait_until(lambda: succeeds(us, "config", "set", "one", "us"), WAIT_S, "us is the home")
         self.assertIn("to a time", us.root("batch", "undo", "2", "--force", status=1).stderr)
         self.assertIn("changed: 130", us.root("batch", "undo", "3").stdout)
+
+    def test_a_former_home_rolls_back_to_a_revision_from_before_the_join(self) -> None:
+        both = self.enterContext(Federation(eu=1, us=1))
+        eu, us = both.ready()
+        revision = eu.do("PUT", "config/k", dict(value="good")).json["revision"]
+        both.join()
+        eu.do("PUT", "config/k", dict(value="bad"))
+        eu.cli("region", "home", "confman/", "us")
+        both.settle()
+        eu.do("POST", "rollback?consistency=local", dict(keys=["k"], revision=revision))
+        self.assertEqual(us.get("config/k")["value"], "good")
 
     def test_restoring_a_conflict_does_not_replace_the_ca(self):
         site = self.enterContext(Site())

@@ -76,7 +76,7 @@ static int64_t time_of_revision(const struct change_set *c, const struct kv *kv)
     const struct kv_version *v[VERSIONS_MAX];
     int64_t before = 0, after = INT64_MAX;
     for (size_t i = 0; i < c->n_keys; i++) {
-        size_t n = kv_versions(kv, c->keys[i], 0, v, VERSIONS_MAX), k = 0;
+        size_t n = kv_distinct_versions(kv, c->keys[i], 0, v, VERSIONS_MAX), k = 0;
         for (; k < n && v[k]->mod_revision > c->revision; k++)
             after = kv_updated_ms(v[k]) < after ? kv_updated_ms(v[k]) : after;
         if (k < n)
