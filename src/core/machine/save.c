@@ -351,6 +351,8 @@ enum err machine_load_end(struct machine *m)
         kv_is_creation_info_enabled(m->kv) != (m->loading.format > FORMAT_WITHOUT_BIRTHS))
         return ERR_CORRUPT;
     machine_level_begins(m);
+    if (m->region)
+        machine_enable_region_rules(m);
     return kv_loaded_leases(m->kv) || limit_prefixes(m->limit) ? attach(m, NULL) : ERR_OK;
 }
 

@@ -70,11 +70,8 @@ enum err machine_check_region_access(const struct machine *m, const struct reque
     return out->err;
 }
 
-enum err shared_keys_validate_request(struct machine *m, struct request *r, enum err err,
-                                      struct arena *arena, uint32_t *group)
+void machine_enable_region_rules(struct machine *m)
 {
-    struct region_verdict v;
-    region_reset_command_output(m->region);
     region_enable_cascading_revocation(m->region, m->level >= MACHINE_LEVEL_CASCADE);
     region_enable_vault_merging(m->region, m->level >= MACHINE_LEVEL_VAULT_MERGE);
     region_enable_disk_rollback_handling(m->region, m->level >= MACHINE_LEVEL_REWINDS);
@@ -84,6 +81,14 @@ enum err shared_keys_validate_request(struct machine *m, struct request *r, enum
     region_enable_clock_correction(m->region, m->level >= MACHINE_LEVEL_CLOCKS);
     region_enable_durable_denylists(m->region, m->level >= MACHINE_LEVEL_DENYLISTS);
     region_enable_restore_rules(m->region, m->level >= MACHINE_LEVEL_RESTORES);
+}
+
+enum err shared_keys_validate_request(struct machine *m, struct request *r, enum err err,
+                                      struct arena *arena, uint32_t *group)
+{
+    struct region_verdict v;
+    region_reset_command_output(m->region);
+    machine_enable_region_rules(m);
     if (err)
         return err;
     if (r->id && region_find_request_revision(m->region, r->id))

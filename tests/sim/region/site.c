@@ -1,5 +1,6 @@
 /* One region: its log, its outbox, its leader, and what can happen to its disk. */
 #include "sim.h"
+#include "core/region/table_int.h"
 
 struct span site_name(int i)
 {
@@ -323,6 +324,7 @@ static void load(struct machine *m, struct span bytes)
     while (span_sized(&bytes, SIZE_MAX, &piece))
         MUST(machine_load(m, piece) == ERR_OK, "P12");
     MUST(machine_load_end(m) == ERR_OK, "P12");
+    MUST(!m->regions || m->regions->restore_rules == (m->level >= MACHINE_LEVEL_RESTORES), "P12");
 }
 
 static void end_twin(struct site *s)
