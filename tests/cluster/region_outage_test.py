@@ -189,6 +189,30 @@ class WithoutFailover(ThreeRegions):
         ap.cli("flag", "enable", "inherited", "--environment", "prod")
         eventually(lambda: is_on(ap, "inherited", "prod"))
 
+    def test_an_override_that_loses_leaves_an_alarm(self) -> None:
+        eu, us = self.eu, self.us
+        names = "gone", "kept", "toggled"
+        for name in names:
+            eu.do("PUT", "flags/" + name, ON)
+        self.all.settle()
+        self.cut(eu, us, self.ap)
+        eventually(lambda: "home_away" in alarms(us))
+        for name in names:
+            self.assertEqual(us.do("PUT", "flags/" + name, KILLED).status, 202)
+        eu.do("DELETE", "flags/gone")
+        for definition in KILLED, ON:
+            eu.do("PUT", "flags/toggled", definition)
+        self.heal()
+        eventually(lambda: not us.door.metrics()["confman_flag_overrides"])
+        self.restart(us)
+        for name, cause in ("toggled", "off and on again"), ("gone", "deleted"):
+            eventually(lambda name=name: "default/" + name in alarms(us).get("lost", ""))
+            self.assertIn(cause, alarms(us)["lost"])
+            us.cli("del", alarms(us)["lost"].split()[-1])
+        eventually(lambda: "lost" not in alarms(us))
+        for name in names[1:]:
+            eu.do("DELETE", "flags/" + name)
+
     def test_a_kill_that_serves_on_does_not_replace_a_local_override(self):
         eu, ap = self.eu, self.ap
         launched = dict(variants=ON["variants"], defaultVariant="on")

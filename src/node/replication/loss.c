@@ -3,13 +3,15 @@
  * until an operator deletes that key. */
 #include "node/replication/replication_int.h"
 #include "base/format.h"
+#include "core/keys/keys.h"
 #include "core/txn/txn.h"
 
 #define LOSS_KEYS "confman/failover/lost/"
 
-static const enum alarm_kind alarm_of[LOSSES] = { TROUBLE_LOST,        TROUBLE_LEFT_BEHIND,
-                                                  TROUBLE_ROLLED_BACK, TROUBLE_FORGOTTEN,
-                                                  TROUBLE_UNVERIFIED,  TROUBLE_DOUBTFUL_COPY };
+static const enum alarm_kind alarm_of[LOSSES] = { TROUBLE_LOST,         TROUBLE_LEFT_BEHIND,
+                                                  TROUBLE_ROLLED_BACK,  TROUBLE_FORGOTTEN,
+                                                  TROUBLE_UNVERIFIED,   TROUBLE_DOUBTFUL_COPY,
+                                                  TROUBLE_OVERRIDE_LOST };
 
 static struct span key_of(struct region *r, enum loss loss, struct span region)
 {
@@ -43,6 +45,7 @@ static const char *describe(const struct unsaved_loss *u, struct arena *arena)
         return "This region finished copying a prefix whose list had changed. If it was restored "
                "or reverted during the copy, the prefix has gone back to that state";
     case LOSS_UNVERIFIED:
+    case LOSS_OVERRIDE: /* never unsaved */
     case LOSSES:
     default:
         return "This region caught up without verifying another region's history. "
@@ -104,6 +107,28 @@ bool region_table_awaits_data_loss_alarm(struct region *r, struct span gossip)
 
 /* ---- storing ---- */
 
+static void put_alarm(struct node *n, struct txn *t, struct span key, enum loss loss,
+                      struct span region, const char *text)
+{
+    struct buf value;
+    buf_open(&value, &n->alloc);
+    buf_u8(&value, (uint8_t)loss);
+    buf_whole(&value, loop_wall_ms(n->loop));
+    buf_sized(&value, region);
+    buf_text(&value, text);
+    txn_put(t, key, &value);
+}
+
+void region_report_lost_override(struct node *n, struct txn *t, struct span key, bool deleted)
+{
+    struct span flag = span_from(key, keys_prefix(KEYS_FLAG).len);
+    const char *text = arena_format(
+        t->arena, "The local override of the flag %.*s has ended, because the home region %s",
+        SPAN_ARG(flag), deleted ? "deleted the flag" : "switched the flag off and on again");
+    put_alarm(n, t, ARENA_JOIN(t->arena, SPAN(LOSS_KEYS "flag/"), flag), LOSS_OVERRIDE,
+              regions_local_name(n->machine.regions), text);
+}
+
 /* Proposes to store a data loss alarm, at most once per tick. Returns true once it is in the store,
  * whichever member wrote it. */
 static bool save(struct region *r, struct unsaved_loss *u)
@@ -116,15 +141,9 @@ static bool save(struct region *r, struct unsaved_loss *u)
     if (region_now_ms(r) < u->retry_ms || !replica_leader_id(n))
         return false;
     struct txn t = { .arena = &n->turn };
-    struct buf value;
     u->retry_ms = region_now_ms(r) + NODE_TICK_MS;
-    buf_open(&value, &n->alloc);
-    buf_u8(&value, (uint8_t)u->loss);
-    buf_whole(&value, loop_wall_ms(n->loop));
-    buf_sized(&value, span_text(u->region));
-    buf_text(&value, describe(u, &n->turn));
     txn_require_unchanged(&t, n->machine.kv, key);
-    txn_put(&t, key, &value);
+    put_alarm(n, &t, key, u->loss, span_text(u->region), describe(u, &n->turn));
     (void)!replica_propose_txn(n, &t);
     return false;
 }

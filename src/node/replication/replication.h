@@ -17,6 +17,7 @@
 
 struct node;
 struct subsystem;
+struct txn;
 
 extern const struct subsystem region_subsystem;
 
@@ -33,6 +34,8 @@ int64_t region_ms_since_heartbeat(const struct node *n, struct span name);
  * writes older than the result have been applied here. */
 int64_t region_staleness_ms(const struct node *n, struct span name, uint32_t group);
 int64_t region_round_trip_us(const struct node *n, struct span name); /* -1 if unknown */
+/* Adds a put to `t` that raises the alarm `lost` for the local override of the flag at `key`. */
+void region_report_lost_override(struct node *n, struct txn *t, struct span key, bool deleted);
 /* True if --region-trust-strict is set and this region's copy of the users and roles cannot be
  * trusted. That is the case if the copy is older than --region-trust, or this region has been
  * removed. */

@@ -215,6 +215,7 @@ enum loss {
     LOSS_FORGOTTEN,
     LOSS_UNVERIFIED,
     LOSS_DOUBTFUL_COPY,
+    LOSS_OVERRIDE,
     LOSSES
 };
 

@@ -227,6 +227,7 @@ static bool is_obsolete(struct node *n, const struct kv_version *override, struc
     return false;
 }
 
+/* Deletes the override. Unless the flag stays off, the same transaction raises an alarm. */
 static void end_override(struct node *n, const struct kv_version *override, struct span key)
 {
     struct txn t = { .arena = &n->turn };
@@ -239,6 +240,9 @@ static void end_override(struct node *n, const struct kv_version *override, stru
     /* Write the bare prefix key, so that its revision records when the last override ended.
      * rollout_index_reset reads it after a restart. */
     txn_put(&t, keys_prefix(KEYS_PENDING), &empty);
+    const struct kv_version *now = stored_flag(n, key);
+    if (!now || !is_off_for_everybody(n, now, override))
+        region_report_lost_override(n, &t, key, !now);
     struct request r = txn_to_request(&t, true);
     r.author = SPAN("regions");
     if (replica_propose(n, &r, NULL, 0) == ERR_OK)
