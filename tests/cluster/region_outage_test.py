@@ -13,7 +13,7 @@ from lib.etcd_api import load, pb
 from lib.events import Events
 from lib.libconfman import Driver
 from lib.node import ROOT
-from lib.regions import PATIENCE, Federation, eventually, request
+from lib.regions import PATIENCE, Federation, Region, eventually, request
 
 pytestmark = pytest.mark.check
 
@@ -37,6 +37,11 @@ def is_on(region, flag, environment="default"):
 
 
 class ThreeRegions(unittest.TestCase):
+    all: Federation
+    eu: Region
+    us: Region
+    ap: Region
+
     @classmethod
     def setUpClass(cls):
         cls.all = cls.enterClassContext(Federation(eu=1, us=1, ap=1))
