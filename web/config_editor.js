@@ -3,6 +3,7 @@ import { readBy } from "./deliveries.js";
 import { h, button, clock, debounced, dialog, field, orStay, refill, since } from "./dom.js";
 import { meshFaults } from "./mesh.js";
 import { draftBanners } from "./drafts.js";
+import { withInherited } from "./environments.js";
 import { difference, history } from "./history.js";
 import { find } from "./http.js";
 import {
@@ -73,9 +74,10 @@ export async function createConfig(view, store, names, environment) {
       const faults = syntaxFaults(type.value, editor.text());
       if (!faults.length) faults.push(...(await objections(item())));
       editor.faults(faults);
-      return orStay(
-        faults.length ? null : publishNow([item()], `${key.value} is created in ${where.value}.`),
-      );
+      if (faults.length) return orStay(null);
+      const items = await withInherited([item()]),
+        said = `${key.value} is created in ${where.value}.`;
+      return orStay(items[0].inherited ? review({ items, said }) : publishNow(items, said));
     },
   });
   if (!done) return;

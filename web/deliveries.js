@@ -73,7 +73,8 @@ async function narrow(page, { key, flags, environment }) {
     if (!asked.has(url))
       asked.set(
         url,
-        peek(url).then((x) => x?.revision),
+        // A value with references can change while its revision stays the same.
+        peek(url).then((x) => x && !JSON.stringify(x.value).includes("${") && x.revision),
       );
     return asked.get(url);
   }
@@ -156,7 +157,7 @@ function runs(s, found) {
     );
   if (!found?.items.length)
     return s.revision
-      ? hint(`revision ${count(s.revision)}`, found?.items && ", with the same values as now")
+      ? hint(`revision ${count(s.revision)}`, found?.items && ", same stored values as now")
       : "–";
   return h(
     "div",

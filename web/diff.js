@@ -123,6 +123,8 @@ export function diffView(before, after, { json = false } = {}) {
 /** Of two {type, value}, either of which may be missing. A flag is told in words first. */
 export function valueDiff(before, after, flag) {
   const sides = [before, after].map((v) => (v?.value === undefined ? null : v));
+  if (sides.every((v) => v?.type) && before.type !== after.type && textOf(before) === textOf(after))
+    return h("p", { class: "hint" }, `Only the type differs: ${before.type} → ${after.type}.`);
   const plain = diffView(...sides.map((v) => v && textOf(v)), {
     json: sides.every((v) => !v || v.type === "json"),
   });

@@ -162,7 +162,11 @@ const reviewRecord = ({ name, parent }, record, words) =>
 async function manage() {
   let all = await environments(),
     changed = false;
-  const parents = (but) => [["", "Nothing"], ...all.map((x) => x.name).filter((x) => x !== but)];
+  // A parent does not have to be declared.
+  const parents = (but) => [
+    ["", "Nothing"],
+    ...new Set(all.flatMap((x) => [x.name, x.parent]).filter((x) => x && x !== but)),
+  ];
   const rows = h("div", { class: "card" }),
     name = input("", { autofocus: true }),
     nameField = field("New environment", name),

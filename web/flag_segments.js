@@ -6,6 +6,7 @@ import { call, get, queryOf } from "./http.js";
 import { addButton, cut, hint, input, redraw, rowButton, select } from "./parts.js";
 import { review, withFaults } from "./publish.js";
 import { may } from "./rights.js";
+import { same } from "./value.js";
 
 /**
  * Builds the change that sets these segments; a rule of undefined deletes the segment.
@@ -83,9 +84,11 @@ const edit = (environment, all, old) => {
     action: "Review",
     body: [nameField, rows],
     other: old ? { action: "Delete…", submit: () => change(environment, old) } : undefined,
-    submit() {
+    async submit() {
       if (!old && (!name.value || name.value in all))
         nameField.refuse("A segment needs a unique name.");
+      if (!same((await segmentsOf(environment))[name.value], all[name.value]))
+        throw new Error("Somebody changed this segment meanwhile. Cancel, and open it again.");
       return validate(rows) ? change(environment, name.value, rule) : orStay(null);
     },
   });

@@ -83,7 +83,7 @@ function drawKey(view, item, changed) {
       body: [
         (!now || now.revision !== revision) &&
           h("p", { class: "problem" }, "It has changed since you opened it."),
-        difference(now, { type: "string", value: text }),
+        difference(now, { type, value: text }),
         hint("Clients that watch it get the value at once."),
       ],
       submit: () =>

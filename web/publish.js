@@ -121,6 +121,7 @@ export function plannedChange({ kind, key, environment, from, to, inherited, cha
     );
   if (kind === "environment") return plannedParent(key, from, to);
   const parent = inherited && (inherited.from || inherited.environment);
+  const [before, after] = [from || inherited, to || inherited];
   const what = !to
     ? parent
       ? `inherits from ${parent} again`
@@ -139,10 +140,13 @@ export function plannedChange({ kind, key, environment, from, to, inherited, cha
       h("b", {}, kind === "flagset" ? "Segments" : key),
       hint(
         `${environment ? ` in ${environment}` : ""}, ${what}`,
-        from && to && from.type !== to.type && `, ${from.type} → ${to.type}`,
+        before?.type &&
+          after?.type &&
+          before.type !== after.type &&
+          `, ${before.type} → ${after.type}`,
       ),
     ),
-    valueDiff(from || inherited, to || inherited, kind === "flag"),
+    valueDiff(before, after, kind === "flag"),
   );
 }
 

@@ -95,6 +95,8 @@ WAYS.push({
 const titleOf = ({ changes }) =>
   changes[0].key + (changes.length > 1 ? ` and ${changes.length - 1} more` : "");
 /** @param {Rollout} r */
+const environmentsOf = (r) => [...new Set(r.changes.map((c) => c.environment))].join(", ");
+/** @param {Rollout} r */
 const isActive = (r) => r.state !== "done" && r.state !== "undone";
 /** @param {Rollout} r */
 const standing = (r) =>
@@ -202,7 +204,7 @@ const reason = (tone, title, more, ...end) =>
 function gates(r, send) {
   const approve = () =>
     send("approve", { wave: r.wave }).then(
-      () => note(`You have approved wave ${r.wave + 1}.`),
+      () => note(`You have approved ${r.wave < r.wave_count ? `wave ${r.wave + 1}` : "the end"}.`),
       complain,
     );
   const used = r.gates.filter((g) => g.verdict !== "unused");
@@ -232,9 +234,13 @@ function gates(r, send) {
 
 /** @param {Rollout} r */
 function changes(r) {
-  /** @param {any} v */
-  const text = (v) =>
-    v === undefined ? null : typeof v === "string" ? v : JSON.stringify(v, null, 2);
+  // Text is quoted if the other side has another type.
+  /** @param {...any} sides */
+  function difference(...sides) {
+    const isText = sides.every((v) => v === undefined || typeof v === "string");
+    const [from, to] = sides.map((v) => (isText ? v : JSON.stringify(v, null, 2)) ?? null);
+    return diffView(from, to);
+  }
   return card(
     "Change",
     padded(
@@ -242,7 +248,7 @@ function changes(r) {
       r.changes.map((c) =>
         group(
           `${c.key} in ${c.environment}`,
-          diffView(text(c.inherited_from ? c.inherited : c.from), text(c.to)),
+          difference(c.inherited_from ? c.inherited : c.from, c.to),
         ),
       ),
     ),
@@ -394,7 +400,7 @@ async function detail(view, again) {
         h("span", { class: "crumb" }, " / "),
         titleOf(r),
       ],
-      `in ${r.changes[0].environment}, by ${r.started_by}, since ${clock(r.started_at)}`,
+      `in ${environmentsOf(r)}, by ${r.started_by}, since ${clock(r.started_at)}`,
       isActive(r) && actions(r, send),
     ),
     [
@@ -434,7 +440,7 @@ async function list(view) {
   const others = items.filter((r) => !active.some((x) => x.id === r.id));
   const rows = (view.get("before") ? items : [...active, ...others]).map((r) => [
     link(titleOf(r), address("rollouts", { id: r.id })),
-    r.changes[0].environment,
+    environmentsOf(r),
     stated(STATES[r.state][0], standing(r)),
     r.started_by,
     since(r.started_at),

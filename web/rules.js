@@ -57,7 +57,10 @@ const named = (key) => key || "all configs";
 const pathOf = (kind, key) => `/v1/${kind}s/${escapePath(key)}`;
 const verdicts = (...lines) => h("ul", { class: "verdicts" }, lines);
 
-const summary = ({ guard: g }) =>
+/** Turns raw numbers, such as 20.0, into plain ones. @type {(guard: any) => any} */
+const plain = (guard) => guard && JSON.parse(JSON.stringify(guard));
+
+const summary = (g) =>
   !g
     ? "Values must match a JSON Schema"
     : [
@@ -149,10 +152,12 @@ function guardForm(text, stored, names, edited) {
   const fields = LIMITS.map(([name, label, help]) =>
     field(
       label,
-      input(guard[name], {
+      input(plain(guard)[name], {
         type: "number",
         min: 0,
-        oninput: ({ target }) => set(name, target.value === "" ? undefined : Number(target.value)),
+        // A malformed number reads as empty. It is sent as text, which the server refuses.
+        oninput: ({ target: { value, validity } }) =>
+          set(name, validity.badInput ? "" : value === "" ? undefined : Number(value)),
       }),
       help,
     ),
@@ -304,7 +309,12 @@ export function rules(view) {
     () => [
       { title: "Applies to", cell: (id) => marked(named(all.get(id).key), find()) },
       { title: "Kind", width: "6rem", cell: (id) => chip(all.get(id).kind) },
-      { title: "Rule", width: "2fr", minor: true, cell: (id) => cut(summary(all.get(id))) },
+      {
+        title: "Rule",
+        width: "2fr",
+        minor: true,
+        cell: (id) => cut(summary(plain(all.get(id).guard))),
+      },
       {
         title: "Changed",
         width: "6rem",

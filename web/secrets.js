@@ -42,6 +42,7 @@ import { sealBanner, sealStatus } from "./seal.js";
 import { TYPING_MS, searchServer } from "./search.js";
 import { secretUsers } from "./secret_users.js";
 import { escapePath } from "./store.js";
+import { parse, syntaxFaults } from "./value.js";
 import { address } from "./view.js";
 
 const SHOWN_MS = 30000;
@@ -68,12 +69,20 @@ function fieldRow(oldName, oldValue) {
     placeholder: old && "unchanged",
     "aria-label": old && `Value of ${oldName}`,
   });
-  const nameField = field("Name", name);
+  const isJson = typeof (oldValue ?? "") !== "string";
+  const nameField = field("Name", name),
+    valueField = field("Value", value, isJson ? "As JSON" : "");
+  function entered() {
+    if (old && !value.value) return oldValue;
+    if (isJson && syntaxFaults("json", value.value).length)
+      valueField.refuse("This is not JSON. To store text, put it in double quotes.");
+    return isJson ? parse(value.value) : value.value;
+  }
   const node = h(
     "div",
     { class: "secret-field" },
     nameField,
-    field("Value", value),
+    valueField,
     h(
       "span",
       { class: "with" },
@@ -83,29 +92,32 @@ function fieldRow(oldName, oldValue) {
   );
   return Object.assign(node, {
     nameField,
-    entry: () => [name.value, old && !value.value ? oldValue : value.value],
+    entry: () => [name.value, entered()],
   });
 }
 
-async function write(namespace, path, version, old = {}) {
+async function write(namespace, path, version, old) {
   const name = input(path, { autofocus: true }),
     nameField = field("Path", name, "Slashes group secrets, as in db/main.");
   const rows = h(
     "div",
     { class: "group" },
-    Object.entries(old).map((x) => fieldRow(...x)),
+    Object.entries(old ?? {}).map((x) => fieldRow(...x)),
   );
   const add = () => rows.appendChild(fieldRow()).querySelector("input").focus();
   const warn = (e) =>
     [...rows.querySelectorAll("textarea")].some((x) => x.value) && e.preventDefault();
   if (!rows.firstChild) add();
   addEventListener("beforeunload", warn);
+  const advice = old
+    ? "Fields that you leave empty keep their value."
+    : `Version ${version} is deleted or destroyed. Enter all fields, or roll back first.`;
   const done = await dialog({
     title: version ? `New version of ${path}` : "New secret",
     action: "Store",
     wide: true,
     body: [
-      version ? hint("Fields that you leave empty keep their value.") : nameField,
+      version ? hint(advice) : nameField,
       rows,
       addButton("Field", add, "small"),
     ],
@@ -251,11 +263,12 @@ function drawSecret(view, namespace, path, secret, usersOf, changed) {
   }
   async function rotate() {
     const now = await get(urlOf(path, { namespace, metadata: true }));
-    const version = Math.max(0, ...now.versions.filter(isReadable).map((v) => v.version));
-    const old = version
+    const version = now.current_version;
+    // Older versions are never copied: they may hold a password that was replaced after a leak.
+    const old = now.versions.some((v) => v.version === version && isReadable(v))
       ? await get(urlOf(path, { namespace, version, reason: "to write a new version" }))
       : {};
-    if (await write(namespace, path, now.current_version, old.data)) changed();
+    if (await write(namespace, path, version, old.data)) changed();
   }
   view.drawer({
     title: path,

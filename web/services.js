@@ -188,6 +188,9 @@ export async function serviceProblems() {
     : named;
 }
 
+/** @type {(x: Instance) => boolean} */
+const isHeldByHost = (x) => x.why.startsWith("out: its host is in maintenance");
+
 /** @param {Instance} instance @param {boolean} on */
 async function maintain(instance, on) {
   const reason = input();
@@ -199,11 +202,11 @@ async function maintain(instance, on) {
           h("p", {}, "Lookups skip an instance in maintenance until you put it back."),
           field("Reason", reason, "Shown to other users."),
         ]
-      : h("p", {}, "Lookups return it again as soon as its checks pass."),
+      : h("p", {}, "Lookups return it if its checks pass and its host is not in maintenance."),
     submit: () =>
       call("PUT", "/v1/maintenance", { instance_id: instance.id, on, reason: reason.value }),
   });
-  if (done) note(`${endpointOf(instance)} is ${on ? "in maintenance" : "back"}.`);
+  if (done) note(`${endpointOf(instance)} is ${on ? "in maintenance" : "no longer taken out"}.`);
   recheck();
 }
 
@@ -282,7 +285,7 @@ function life(c, changes) {
 
 /** @param {Instance} x */
 function instanceRow(x) {
-  const out = x.health === "maintenance",
+  const out = x.health === "maintenance" && !isHeldByHost(x),
     tone = TONES[x.health];
   return h(
     "li",

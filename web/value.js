@@ -153,6 +153,27 @@ export const codeEditor = (label, text, edited) => {
   };
 };
 
+/**
+ * Restores the line endings that a textarea has normalized to \n. If lines were added or removed,
+ * those between the first and the last change all end like the first of them.
+ * @type {(edited: string, original: string) => string}
+ */
+const withLineEndings = (edited, original) => {
+  const endings = original.match(/\r\n?|\n/g) || [],
+    [before, after] = [original, edited].map((x) => x.split(/\r\n?|\n/)),
+    added = after.length - before.length;
+  let first = 0,
+    last = after.length - 1,
+    line = 0;
+  while (first < last && before[first] === after[first]) first++;
+  while (last >= first && before[last - added] === after[last]) last--;
+  const usual = (endings[first] ?? endings[0]) === "\r\n" ? "\r\n" : "\n";
+  return edited.replace(/\n/g, () => {
+    const i = line++;
+    return (!added || i < first ? endings[i] : i > last && endings[i - added]) || usual;
+  });
+};
+
 /** @type {(type: string, text: string, edited: (() => any) | null) => Editor} */
 export const valueEditor = (type, text, edited) => {
   if (type === "json") return codeEditor("Value", text, edited);
@@ -171,14 +192,10 @@ export const valueEditor = (type, text, edited) => {
         ? input("", props)
         : h("textarea", { ...props, rows });
   control.value = type === "boolean" ? String(text === "true") : text;
-  const node = field("Value", control),
-    shown = control.value;
-  // A textarea normalizes every line ending to \n, so the original style is restored.
-  const lineEnd = text.includes("\r\n") ? "\r\n" : "\n";
+  const node = field("Value", control);
   return {
     node,
-    text: () =>
-      isText(type) && control.value === shown ? text : control.value.replace(/\n/g, lineEnd),
+    text: () => withLineEndings(control.value, text),
     focus: () => (control.focus(), control instanceof HTMLInputElement && control.select()),
     faults: (all) => node.error(all.map((x) => x.text).join("\n")),
   };

@@ -11,9 +11,9 @@ import pytest
 
 from lib import oidc
 from lib.cluster import Cluster
+from lib.consul import consul_node
 from lib.issuer import Issuer
 from lib.machines import PASSWORD, Site
-from lib.node import Node
 from lib.npm import install
 from web.demo import shop
 from web.three_regions import three_regions
@@ -28,7 +28,7 @@ def wanted(*names):
 
 
 def audited():
-    node = Node()
+    node = consul_node()
     node.args += ["--audit-log", os.path.join(node.folder, "audit")]
     return node
 
@@ -42,7 +42,8 @@ def test_web_ui():
     issuer = Issuer()
     issuer.claims = {"sub": "ann", "groups": ["g-dev"]}
     with ExitStack() as servers:
-        environment["PAGE"] = servers.enter_context(audited()).url
+        node = servers.enter_context(audited())
+        environment.update(PAGE=node.url, PAGE_CONSUL=node.consul)
         if wanted("signing_in"):
             environment["PAGE_OIDC"] = servers.enter_context(closing(oidc.start(issuer))).url
         if wanted("job_", "views_"):

@@ -9,6 +9,7 @@ const tests = {
   ...require("./publish_test.js"),
   ...require("./flags_test.js"),
   ...require("./secrets_test.js"),
+  ...require("./shapes_test.js"),
   ...require("./keyboard_test.js"),
   ...require("./rules_test.js"),
   ...require("./vault_test.js"),
