@@ -1,4 +1,4 @@
-/* The agent's settings, signals, metrics, start and end. */
+/* Starts and stops `confman agent`, and handles its settings, signals and metrics. */
 #include "agent/host/host.h"
 #include <errno.h>
 #include <signal.h>
@@ -130,7 +130,8 @@ static void keep_token(struct agent *a, struct span *kept, struct span token)
         *kept = arena_copy(a->arena, token);
 }
 
-/* Reads the tokens and the definitions, and changes nothing unless all are good. */
+/* Loads the agent's ACL token files and its service and check definition files. If any of them is
+ * invalid, changes nothing, sets *why and returns false. */
 static bool load(struct agent *a, struct span *why, struct arena *arena)
 {
     struct span token, default_token = SPAN_NONE;

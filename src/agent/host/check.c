@@ -94,7 +94,9 @@ static void set_status(struct agent_entry *e, enum catalog_status status, struct
     agent_sync_wake(e->agent);
 }
 
-/* Applies success_before_passing, failures_before_warning and failures_before_critical. */
+/* Counts consecutive successes and failures of a check. The check's status changes only once the
+ * count reaches its threshold: success_before_passing, failures_before_warning or
+ * failures_before_critical. */
 static void count_result(struct agent_entry *e, enum catalog_status status, struct span output)
 {
     const struct catalog_check *c = &e->is.check;

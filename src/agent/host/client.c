@@ -116,7 +116,8 @@ static void on_connection(void *context, int listener, int events)
     struct agent *a = context;
     int fd = a->n_clients < AGENT_CLIENTS_MAX ? tcp_accept(listener) : -2;
     (void)events;
-    /* No more connections can be accepted now, so pause. New clients wait in the listen backlog. */
+    /* The connection limit is reached or accept has failed, so stop accepting for a while. New
+     * clients wait in the listen backlog. */
     if (fd == -2) {
         a->metrics.overloads++;
         set_accepting(a, 0);

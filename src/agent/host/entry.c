@@ -1,4 +1,5 @@
-/* The node's services, checks and maintenance marks, and the files that they come from. */
+/* Manages the agent's entries, and loads and saves their files. An entry is a service, a check, or
+ * the maintenance mode of a service or of the node. */
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>

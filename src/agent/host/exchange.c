@@ -1,11 +1,13 @@
-/* Sends HTTP requests to the preferred member, and to the others if it fails. Connections are kept
- * for a while after a response. */
+/* Sends the agent's HTTP requests to its preferred cluster member, and fails over to the other
+ * members. Idle connections are kept for a while, so that they can be reused. */
 #include <stdio.h>
 #include "agent/host/host_int.h"
 #include "base/format.h"
 
 enum {
-    IDLE_MS = 20000, /* well below the time after which members and proxies close a connection */
+    /* How long an idle connection is kept. This is well below the idle timeouts of members and
+     * proxies. */
+    IDLE_MS = 20000,
     IDLE_MAX = 8,
     RATE_PAUSE_MS = 1100, /* The lowest rate is one request a second. */
     UNPACED_MS = 10000,
@@ -132,8 +134,8 @@ static void move_to_current(void *context)
 }
 
 /* Handles a member's report that it has a quorum. Reads that are waiting at other members are
- * restarted at this one. The agent sends heartbeats only to this member, so it would not notice if
- * the others were cut off. The agent's own writes are not restarted, because that could reorder
+ * restarted at this member, because the agent sends no heartbeats to the others and would not
+ * notice if they were cut off. The agent's own writes are not restarted, because that could reorder
  * them. */
 void agent_on_server_has_quorum(struct agent *a, size_t server)
 {
@@ -230,8 +232,9 @@ static void deliver(struct member_connection *c, const struct http1_response *r)
     buf_close(&in);
 }
 
-/* True for an error from a proxy in front of the member. A member also answers 503 for a failing
- * instance, but then sends X-Consul-Reason. */
+/* True if the response is a 502, 503 or 504 from a proxy in front of the member. The member itself
+ * uses 503 to report an unhealthy service instance, but such a response has the header
+ * X-Consul-Reason. */
 static bool is_from_proxy(const struct http1_response *r)
 {
     return r->status >= 502 && r->status <= 504 && !http1_response_header(r, "x-consul-reason").len;

@@ -1,11 +1,12 @@
 /* host: `confman agent`, which stands in for a Consul client agent. See docs/services/agent.md.
  *
- * The agent owns its node's services and checks, runs the checks, and keeps the cluster's catalog
- * equal to them. To the members, each check is a TTL check; so is "serfHealth", the heartbeat on
- * which the node's services and sessions depend. All other requests are passed on.
+ * The agent owns its node's services and checks, runs the checks, and syncs both to the cluster's
+ * catalog. It registers each check in the cluster as a TTL check. Its own heartbeat is the TTL
+ * check "serfHealth", on which the node's services and sessions depend. Client requests that the
+ * agent does not handle itself are forwarded to a member.
  *
- * Everything runs on one event loop, except for host name lookups. No function that starts
- * something calls its callback before it returns. */
+ * Everything runs on one event loop, except for host name lookups. A function that starts an
+ * asynchronous operation always returns before its callback is called. */
 #pragma once
 #include "cli/options.h"
 

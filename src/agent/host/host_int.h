@@ -13,7 +13,8 @@
 
 enum {
     AGENT_SERVERS_MAX = 32,
-    /* Limits the connections of local clients, and also the waiting writes and the DNS queries. */
+    /* Maximum number of local client connections. The same limit applies to queued writes and to
+     * pending DNS queries. */
     AGENT_CLIENTS_MAX = 4096,
     AGENT_REQUEST_BYTES_MAX = 4 << 20,
     AGENT_RESPONSE_BYTES_MAX = 256 << 20,
@@ -44,7 +45,8 @@ struct link_options {
     bool to_member;
 };
 
-/* Tries the host's addresses in turn. The events are those of io/dial. */
+/* Starts connecting to a host, trying each of its addresses in turn. `callback` receives the
+ * connection events that io/dial defines. */
 struct agent_link *agent_link_open(struct agent *a, const struct link_options *o,
                                    dial_callback *callback, void *context);
 void agent_link_send(struct agent_link *l, struct span bytes);
@@ -61,7 +63,7 @@ struct agent_servers {
     struct agent_server items[AGENT_SERVERS_MAX];
     size_t n, current;
 };
-/* Stops preferring this server. */
+/* If `server` is the preferred member, makes the next member in the list the preferred one. */
 void agent_stop_preferring_server(struct agent_servers *s, size_t server);
 
 /* One HTTP request to the cluster, which is tried at one member after another. The caller zeroes
@@ -95,16 +97,16 @@ struct exchange {
  * header lines, including their line endings. */
 void agent_upstream_send_request(struct agent *a, struct exchange *x, struct span method,
                                  struct span target, struct span headers, struct span body);
-/* does nothing unless the exchange is running */
+/* Cancels the request `x`. Does nothing if it is not in progress. */
 void agent_upstream_cancel_request(struct exchange *x);
 void agent_upstream_close_all(struct agent *a);
-/* Record whether a member has a quorum, according to its response to a heartbeat. Clients' waiting
- * reads are moved to the member that has one. */
+/* These two functions record whether a member has a quorum, according to its response to a
+ * heartbeat. Clients' pending reads are moved to the member that has a quorum. */
 void agent_on_server_has_quorum(struct agent *a, size_t server);
 void agent_on_server_lacks_quorum(struct agent *a, size_t server);
 /* Returns the connect timeout, after which the next member is tried. */
 int64_t agent_connect_timeout_ms(const struct agent *a);
-/* Returns the header lines that name this node and carry the token, which may be empty. */
+/* Returns the HTTP header lines with this node's name and the ACL token. `token` may be empty. */
 struct span agent_build_node_headers(const struct agent *a, struct span token, struct arena *arena);
 
 /* ---- cache.c: the last good answers, of which the least recently used are dropped ---- */
@@ -165,10 +167,10 @@ void agent_dns_close(struct agent *a);
 
 /* Answers a read of this host's services or checks from the agent's entries.
  *
- * `members_answer` is a member's JSON response to the same request without a filter. It may be
- * empty if the token registered all entries. `readable` is that response's CONSUL_READABLE_HEADER.
- * If `current` is set, the maintenance state comes from that response, and otherwise from the
- * agent's copy. */
+ * `members_answer` is a member's JSON response to the same request without a filter, and `readable`
+ * is that response's CONSUL_READABLE_HEADER. They show what the caller may read. The response may
+ * be empty if all entries were registered with the caller's `token`. If `current` is set, the
+ * maintenance state comes from the member's response, and otherwise from the agent's copy. */
 void agent_respond_from_local_state(struct agent *a, const struct consul_call *c, struct span token,
                                     struct span members_answer, struct span readable, bool current,
                                     struct arena *arena, struct http_answer *out);
@@ -215,7 +217,7 @@ struct agent_entry {
 
     enum catalog_status status;
     struct buf output;
-    struct buf reporter; /* the token of the last update that a member accepted */
+    struct buf reporter; /* the ACL token of the last check update that a member accepted */
     bool has_reporter;
     int64_t critical_ms; /* when the check became critical */
     unsigned successes, failures;
@@ -251,7 +253,8 @@ bool agent_load_saved_registrations(struct agent *a);
 bool agent_save_registrations(struct agent *a);
 /* Saves the status of each TTL check that is worse than its initial status. Logs errors. */
 void agent_save_failing_ttl_checks(struct agent *a);
-bool agent_read_file(const char *path, struct arena *arena, struct span *out); /* sets errno */
+/* Reads a whole file into the arena. On failure, returns false and sets errno. */
+bool agent_read_file(const char *path, struct arena *arena, struct span *out);
 
 /* ---- maintenance.c: the copy of the cluster's maintenance state ---- */
 
@@ -266,13 +269,15 @@ bool maintenance_any_active_in_cluster(const struct agent *a);
  * maintenance_sync_missing_in_catalog afterwards. */
 void maintenance_reconcile_node(struct agent *a, const struct http1_response *r,
                                 const struct jdoc *checks);
-/* True if the response shows that the cluster was restored since the last comparison. */
+/* True if the response shows that the cluster was restored from a backup since the agent last
+ * compared its entries with the catalog. */
 bool maintenance_detect_cluster_restore(const struct agent *a, const struct http1_response *r);
-/* Handles the services that the agent has in maintenance but the cluster does not. `services` is
- * the cluster's list of this node's services; NULL means that it has all of them. If a service is
- * in that list, its maintenance has ended. Otherwise the cluster has lost the service, and the
- * agent sends the maintenance again. Services that have yet to be read with their own token are
- * skipped. */
+/* Handles the services that are in maintenance at the agent but not in the cluster. If the cluster
+ * still has the service, its maintenance has ended. If the cluster has lost the service, the agent
+ * sends the maintenance again.
+ *
+ * `services` is the cluster's list of this node's services; pass NULL if none is missing. A service
+ * is skipped if the agent has yet to read it from the cluster with the service's own ACL token. */
 void maintenance_sync_missing_in_catalog(struct agent *a, const struct jdoc *services);
 /* Compares a service's maintenance with a response to agent/checks that was requested with the
  * service's own token. */
@@ -283,7 +288,8 @@ void maintenance_reconcile_service(struct agent *a, struct span service_id,
  * can be true after a retry. */
 void maintenance_on_client_write(struct agent *a, const struct consul_definition *d, bool on,
                                  bool accepted, bool abandoned);
-/* Records that a provisional write ends the service's maintenance, if it has one. */
+/* Records that the service's maintenance, if any, was turned off by a provisional write (one
+ * accepted without a quorum). */
 void maintenance_on_provisional_disable(struct agent *a, struct span service_id);
 /* Records that the agent is about to register the service again, to correct its name in the
  * catalog. */
@@ -293,8 +299,8 @@ void maintenance_on_service_rename(struct agent *a, struct span service_id);
 
 /* Queues the service for sending if `listed`, the catalog's copy, differs from its definition. */
 void drift_resync_service_if_changed(struct agent_entry *e, const struct jdoc *listed);
-/* Returns the service definition to send, with any overridden tags that must be kept. The result
- * may point into sync.arena. */
+/* Returns the service definition to send to the cluster. It keeps any tags that were changed in the
+ * catalog under EnableTagOverride (e->kept_tags). The result may point into sync.arena. */
 struct consul_definition drift_build_repair_definition(const struct agent_entry *e);
 bool drift_health_check_differs(const struct agent_entry *e, const struct jdoc *listed);
 /* True if the node's metadata differs between `registration`, the agent's body for
@@ -333,16 +339,17 @@ struct agent_history {
     uint64_t cluster_id, revision;
 };
 
-/* A request to turn maintenance on or off that a member has not answered, and may still apply. */
+/* A request to turn maintenance on or off that got no response. The member may still apply it
+ * later. */
 struct late_write {
     uint64_t service_hash, reason_hash;
     int64_t until_ms;
     bool on;
     bool reversed; /* A later write through this agent has made the opposite change. */
-    /* Set if this record tracks a maintenance that was turned off without a quorum, by a
-     * provisional write. If the maintenance appears again, the agent turns it off only if the
-     * service was renamed in the meantime, because a rename writes the maintenance again. Otherwise
-     * committing the provisional write ends it on all members. */
+    /* Set if the maintenance was turned off by a provisional write (one accepted without a quorum).
+     * If the maintenance then appears again, the agent normally does nothing, because committing
+     * that write will end it on all members. The agent turns it off again only if the service was
+     * renamed in the meantime, because a rename rewrites the maintenance. */
     bool only_if_renamed;
 };
 
@@ -398,7 +405,8 @@ struct agent_sync {
      * a quorum. A 404 can then mean either "not registered" or "permission denied". */
     bool ambiguous;
     bool keeps_node; /* The agent is stopping, and cannot deregister the node. */
-    /* `leaving` is set when the stopping agent reads the maintenance state for the last time. */
+    /* Progress of the shutdown. `leaving` is set when the agent reads the maintenance state for the
+     * last time. `left` is set when it has no further requests to send. */
     bool leaving, left;
     bool warned;    /* The warning that the agent's token cannot read services has been logged. */
     char why[1024]; /* the error message of the last failure */
@@ -413,7 +421,8 @@ void agent_schedule_anti_entropy(struct agent *a, int64_t ms);
 /* Starts comparing the agent's entries with the catalog. Clients' writes wait until the differences
  * are repaired. No request may be in flight. */
 void agent_pause_writes_and_resync(struct agent *a);
-/* Sends a request below /v1/ as this node. The arguments may be in a->sync.arena. */
+/* Sends a request to a member on behalf of this node. `path` is relative to /v1/. The arguments may
+ * point into a->sync.arena. */
 void agent_sync_send(struct agent *a, const char *method, struct span path, struct span token,
                      struct span body,
                      void (*done)(struct exchange *x, const struct http1_response *r));

@@ -277,7 +277,8 @@ static bool respond_from_cache(struct api_request *q)
     return true;
 }
 
-/* Returns false if the request needs a member. */
+/* Tries to answer the request from the cache or from the agent's own entries. Returns false if only
+ * a member can answer it. */
 static bool respond_without_member(struct api_request *q)
 {
     if (respond_from_cache(q))

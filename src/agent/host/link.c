@@ -6,7 +6,8 @@ enum { ADDRESSES_MAX = 4, LOOKUPS_MAX = 1024 };
 
 struct lookup {
     struct job job;
-    /* NULL once the link is closed. Only the event loop's thread uses this field. */
+    /* The connection attempt that waits for this lookup; NULL once it is closed. Only the event
+     * loop's thread uses this field. */
     struct agent_link *link;
     struct tcp_address name, found[ADDRESSES_MAX];
     size_t n;

@@ -104,7 +104,8 @@ static void add_entries(struct local_read *l, struct span token, struct span rea
     }
 }
 
-/* The result is valid until the next item is added. */
+/* Returns the item with this kind and ID, or NULL. The pointer is valid until the next item is
+ * added. */
 static struct consul_host_item *find(struct local_read *l, enum consul_definition_kind kind,
                                      struct span id)
 {

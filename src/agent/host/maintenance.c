@@ -135,10 +135,10 @@ static bool remember_mark(struct agent_sync *s, uint64_t hash)
     return false;
 }
 
-/* Records that the agent has seen the maintenance `check` in the catalog. If the cluster was
- * restored from a backup and the agent has seen this same check before, the check may be outdated.
- * Returns true if the agent overwrites it, either by ending the maintenance again or by sending a
- * newer reason. */
+/* Records that the agent has seen `check`, which represents a maintenance in the catalog. If the
+ * agent had seen the same check before and the cluster was restored from a backup, the restore may
+ * have brought back an outdated maintenance. Returns true if the agent will correct it, by turning
+ * it off again or by sending a newer reason. */
 static bool replace_restored_mark(struct agent *a, const struct jdoc *check, struct span token)
 {
     struct span id = jdoc_get_text(check, "CheckID"), reason = jdoc_get_text(check, "Notes");
@@ -295,9 +295,9 @@ static void save_history(struct agent *a)
         AGENT_LOG("cannot write %s: %s", path, strerror(errno));
 }
 
-/* Cleans up the maintenance entries that were missing from the cluster's last list of checks. If
- * the node's own maintenance is missing, it has ended. If the agent was about to end a missing
- * maintenance, it no longer needs to. */
+/* Cleans up two kinds of maintenance entry that were missing from the cluster's last list of
+ * checks. One is the node's own maintenance, which has evidently ended. The other is a maintenance
+ * that the agent was about to turn off, which is no longer necessary. */
 static void free_ended_marks(struct agent *a)
 {
     for (size_t i = a->entries.n; i-- > 0;) {

@@ -1,10 +1,13 @@
-/* Keeps the cluster's catalog equal to the agent's entries, and sends the host's heartbeat.
+/* Syncs the agent's entries (services, checks and maintenance) to the cluster's catalog, and sends
+ * the host's heartbeat.
  *
- * A comparison registers the node if necessary, lists its services and checks in the catalog, and
- * marks the entries that differ. Those are then sent one at a time, independently of heartbeats.
+ * To compare its entries with the catalog, the agent registers the node if necessary, lists the
+ * node's services and checks, and marks the entries that differ. Those are then sent one at a time,
+ * independently of heartbeats.
  *
- * Without a quorum, members accept writes to agent/ but not to catalog/. Writes to catalog/ are
- * then postponed or replaced, so that they do not block other writes. */
+ * Without a quorum, members accept writes to /v1/agent/ but not to /v1/catalog/. The agent then
+ * postpones its /v1/catalog/ writes or uses /v1/agent/ instead, so that they do not block other
+ * writes. */
 #include <stdio.h>
 #include "agent/host/host_int.h"
 #include "base/format.h"
@@ -25,7 +28,8 @@ enum {
      * second time. It is longer than members wait before they commit their provisional writes. */
     AFTER_MERGE_MS = 5000,
     REASON_MAX = 300,
-    RESTORED_REASON_MAX = 2000, /* Limits a maintenance reason, because it is sent in the URL. */
+    /* Maximum length of a maintenance reason that the agent sends. It must fit into a URL. */
+    RESTORED_REASON_MAX = 2000,
 };
 
 #define ALIVE_PATH "agent/check/update/" CONSUL_HOST_CHECK
@@ -170,8 +174,8 @@ static void on_heartbeat(struct exchange *x, const struct http1_response *r)
     a->sync.next_to_ask = (x->server + 1) % a->servers.n;
     if (follows)
         a->servers.current = x->server;
-    /* Prefer a member with a quorum. Any other cannot pass heartbeats to the leader, and its state
-     * becomes stale. */
+    /* Prefer a member with a quorum. A member without one cannot pass heartbeats to the leader, and
+     * its state becomes stale. */
     if (r->status == 200 && span_is(quorum, "true")) {
         if (a->no_quorum || a->sync.record_unsent)
             agent_schedule_anti_entropy(a, 0);
@@ -241,7 +245,8 @@ static const char *read_address(struct agent *a, const struct jdoc *self)
     return NULL;
 }
 
-/* True if the node also holds services that its host registers directly at a member, without an
+/* True if the node in `self`, a response to agent/self, is a cluster member or has a generated name
+ * such as "ip-10-0-0-5". Such a node also holds the services that its host registers without an
  * agent. */
 static bool is_shared_node(struct agent *a, const struct jdoc *self)
 {
@@ -280,9 +285,10 @@ static const char *read_self(struct agent *a, const struct jdoc *self)
         a->sync.record_unsent = true;
     if (same || !alive)
         return NULL;
-    /* The catalog lists this node name without this host's address. That is not a name conflict if
-     * the address is empty, or is the outdated one that this agent has yet to replace. Both occur
-     * after registering without a quorum, because writing the address needs one. */
+    /* The catalog has a node with our name but not with our address. This is no name conflict if
+     * the catalog's address is empty, or is the outdated address that this agent has yet to
+     * replace. Both cases occur after registering without a quorum, because the address can be
+     * written only with a quorum. */
     if (!address.len || (a->sync.record_unsent && a->sync.old_address == hash_bytes(address, 0))) {
         a->sync.record_unsent = true;
         return NULL;
@@ -507,8 +513,8 @@ static bool retries_removal(struct agent_entry *e, const struct http1_response *
 }
 
 /* Postpones a deregistration that got 404 while the cluster had no quorum, and returns true if it
- * did so. That 404 may hide a permission error. The deregistration is retried after the next
- * comparison with the catalog, when there may be a quorum. */
+ * did so. Such a 404 can mean "permission denied" as well as "not registered". The deregistration
+ * is retried after the next comparison with the catalog, when the quorum may be back. */
 static bool postpones_removal(struct agent_entry *e, const struct http1_response *r)
 {
     if (!e || !r || !e->gone || !e->agent->sync.ambiguous || r->status != 404)
@@ -577,7 +583,8 @@ static void on_service_listed(struct exchange *x, const struct http1_response *r
     } else {
         e->unsent = true;
         /* A 404 means that the cluster has lost the service, so queue its checks and maintenance to
-         * be sent again as well. After a permission error the cluster may still have them. */
+         * be sent again as well. Do not queue them after a permission error, because the cluster
+         * may still have them. */
         for (size_t i = 0; r->status == 404 && i < a->entries.n; i++)
             if (agent_entry_belongs_to_service(a->entries.items[i], e->is.id))
                 a->entries.items[i]->unsent = true;
@@ -692,9 +699,9 @@ void agent_sync_send_entry(struct agent_entry *e)
     agent_sync_send(a, "PUT", path, agent_entry_token(e), body, on_entry_sent);
 }
 
-/* The order in which entries are sent. The node's checks and maintenance go before the services,
- * which would look healthy without them. A service's maintenance (RANK_MARK) goes before the checks
- * that could make it pass. */
+/* The order in which entries are sent. It keeps a service from briefly looking healthy when it is
+ * not: the node's checks and maintenance go before the services, and a service's maintenance
+ * (RANK_MARK) goes before its checks. */
 enum send_rank { RANK_NODE, RANK_SERVICE, RANK_MARK, RANK_CHECK, RANK_RESULT_OR_REMOVAL };
 
 static enum send_rank rank_of(const struct agent_entry *e)

@@ -1,5 +1,5 @@
-/* Clients' writes to /v1/agent/. Each goes to a member with the client's token, and changes the
- * agent's entries only if the member allows it. */
+/* Handles clients' writes to /v1/agent/. Each write is forwarded to a member with the client's ACL
+ * token. The agent updates its own services and checks only if the member allows the write. */
 #include "agent/host/host_int.h"
 #include "base/check.h"
 #include "base/format.h"
@@ -105,9 +105,9 @@ static void apply_maintenance(struct client_write *w)
 {
     struct consul_definition d;
     consul_build_maintenance_entry(w->call.name, w->call.reason, w->token, &w->arena, &d);
-    /* Incrementing `marks_version` makes local reads take all maintenance state from the agent's
-     * own copy instead of from cached responses. The copy may be outdated for other services, so
-     * refresh it from the cluster now. */
+    /* Incrementing `marks_version` makes the agent answer reads from its own copy of the
+     * maintenance state, instead of from cached responses. That copy may be outdated for other
+     * services, so refresh it from the cluster now. */
     w->agent->sync.marks_version++;
     agent_schedule_anti_entropy(w->agent, 0);
     if (!w->call.enable)
@@ -150,8 +150,8 @@ static void apply(struct client_write *w, bool sent)
                                         "--data-dir, so a restart would undo it"));
 }
 
-/* True if the write updates or removes an entry, and its token has been accepted for that entry
- * before. The agent accepts such a write even while no member can be reached. */
+/* True if the write updates or removes an entry, and uses an ACL token that a member has accepted
+ * for that entry before. The agent accepts such a write even while no member can be reached. */
 static bool is_by_owner(const struct client_write *w)
 {
     const struct agent_entry *e = target_of(w);
@@ -174,9 +174,10 @@ bool agent_is_not_found_response(const struct http1_response *r)
                                 memmem(r->body.data, r->body.len, text.data, text.len));
 }
 
-/* Forgets that this write's token was allowed to update the check. Called after a 403 or an
- * "unknown check" error, which is how a member reports a lost permission. Otherwise the agent would
- * keep accepting updates with that token, and would send them to the cluster with another token. */
+/* Forgets that this write's ACL token was allowed to update the check. Called when a member reports
+ * that the permission is gone, with 403 or "unknown check". If the agent still trusted the token,
+ * it would accept further updates locally and later send them with the check's own token, bypassing
+ * the denial. */
 static void forget_reporter(const struct client_write *w)
 {
     struct agent_entry *e = target_of(w);
@@ -284,8 +285,8 @@ static void send_write(struct client_write *w)
     a->sync.exchange.paced = false; /* A client must see its own rate limit. */
 }
 
-/* Returns the error status, if any, for a write that a member would accept but the agent cannot
- * carry out. */
+/* Checks for a write that a member would accept but the agent cannot carry out. For such a write,
+ * returns an HTTP error status and sets *why. */
 static int refusal_of(struct client_write *w, struct span *why)
 {
     const struct agent_entry *e = target_of(w);

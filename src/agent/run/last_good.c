@@ -103,7 +103,7 @@ void last_good_cache_save(const struct last_good *cache, const struct rendered *
     arena_close(&arena);
 }
 
-/* Returns nothing if the file cannot be read. */
+/* Returns the content of the encrypted cache file, or an empty span if it cannot be read. */
 static struct span read_encrypted(const char *path, struct arena *arena)
 {
     struct file *f;

@@ -15,7 +15,7 @@ struct confman;
 struct rendered {
     struct buf variables;   /* "NAME=value", each ended by NUL */
     struct buf files;       /* path, NUL, enum file_kind (1 byte), length (varint), value */
-    struct buf secret_keys; /* the configs that contain a secret, each ended by NUL */
+    struct buf secret_keys; /* NUL-terminated keys of the configs that contain a secret */
     size_t n_variables;
     int64_t revision;
     uint64_t configs_hash; /* a hash of the configs that ignores the values of secrets */
@@ -33,11 +33,13 @@ struct rendered {
 void rendered_open(struct rendered *r);
 void rendered_close(struct rendered *r); /* wipes the buffers, which may hold secrets */
 bool rendered_same(const struct rendered *a, const struct rendered *b);
-/* Warns of options that cancel each other. Prints an error and returns EXIT_USAGE if writing a file
- * would destroy a device, a pipe, the cache or its key. */
+/* Validates the output options, and warns if --map or --file repeats a key. Prints an error and
+ * returns EXIT_USAGE if an output file would overwrite a device, a pipe, the cache file or the
+ * cache's key file. */
 int render_check_options(const struct options *o);
-/* Prints an error and returns EXIT_USAGE if a value is invalid for a variable, or if a secret in it
- * would be stored on a disk. */
+/* Adds the configs in `list` to `r`, as environment variables and files. Prints an error and
+ * returns EXIT_USAGE if a value is invalid for a variable, or if a secret would be stored on
+ * disk. */
 int render_configs(const struct options *o, struct confman *c, const struct confman_list *list,
                    const struct rendered *previous, struct rendered *r);
 void rendered_add_secret_key(struct rendered *r, const char *key);
@@ -66,7 +68,8 @@ struct last_good {
     bool has_key;
     uint8_t key[CIPHER_KEY];
 };
-/* Returns EXIT_USAGE on failure. */
+/* Initializes the cache, and reads the key in --cache-key-file if that is given. Prints an error
+ * and returns EXIT_USAGE on failure. */
 int last_good_cache_open(struct last_good *cache, const struct options *o);
 void last_good_cache_close(struct last_good *cache);
 void last_good_cache_save(const struct last_good *cache, const struct rendered *r);

@@ -16,11 +16,8 @@
 #include "cli/output.h"
 #include "io/tcp/tcp.h"
 
-enum {
-    PORT_FIRST = 20000,
-    PORTS = 10000,
-    PORT_TRIES = 100
-}; /* Ports are chosen from a range below the kernel's ephemeral ports. */
+/* Ports are chosen from a range below the kernel's ephemeral ports. */
+enum { PORT_FIRST = 20000, PORTS = 10000, PORT_TRIES = 100 };
 #define HTTP_OPTIONS "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
 
 static const char *absolute(const char *path, struct arena *arena)

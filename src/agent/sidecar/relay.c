@@ -70,8 +70,9 @@ struct link {
     struct subscription subscriptions[XDS_SECRET + 1];
     struct dial *dial;
     struct tls_context *tls;
-    size_t at, failures; /* index of the member; number of consecutive failures */
-    bool live;           /* the member has responded */
+    /* `at` is the index of the current cluster member; `failures` counts consecutive failures. */
+    size_t at, failures;
+    bool live; /* the member has responded */
     int64_t began_ms, dial_ms, heard_ms, ping_ms, leave_ms;
     char why[TCP_WHY_MAX];
 };
@@ -138,8 +139,9 @@ static void handle_ack(struct link *l, const struct xds_request *q)
         r->sidecar->shared->until_s = r->credentials.until_s;
     } else if (xds_decode_response(buf_all(sent), &r->turn, &response) &&
                span_equal(response.nonce, q->nonce)) {
-        /* Cache the acknowledged response only if the client is Envoy (`admin` is set). A gRPC
-         * client opens several streams with different resources. */
+        /* Cache the acknowledged response only if the client is Envoy (`admin` is set). The cache
+         * holds the resources of one stream, but a gRPC client opens several streams with different
+         * resources. */
         if (r->sidecar->admin)
             relay_merge_into_cache(r, &response, &q->names);
         buf_reset(sent);

@@ -257,8 +257,8 @@ static void poll_trust(struct keeper *k)
     if (status == EXIT_UNREACHABLE && renewer_has_valid_cert(k)) {
         status = request_any_member(k, false, path, NULL, &answer);
         if (status == EXIT_DONE && json_object_get(answer, "roots"))
-            /* The poll worked only without the service's certificate, which may have been revoked.
-             * Renew it now. */
+            /* The poll failed with the service's certificate but succeeded without it. The
+             * certificate may have been revoked, so renew it now. */
             k->renew_ms = 0;
     }
     if (status == EXIT_DONE && json_object_get(answer, "roots")) {

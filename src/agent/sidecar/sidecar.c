@@ -26,8 +26,11 @@ enum {
     RESTART_MAX_MS = 10000,
     PROPAGATE_MS = 1000, /* time for the deregistration to reach callers */
     DRAIN_MS = 2000,     /* time for callers to close their connections */
-    STATS_MS = 5000,     /* how often a new Envoy adds the old one's statistics to its own */
-    STOP_MS = 30000,     /* timeout for requests in flight, and then for each process to exit */
+    /* During a hot restart, the interval at which the new Envoy merges the old Envoy's
+     * statistics. */
+    STATS_MS = 5000,
+    /* At shutdown, how long to wait for requests in flight, and then for each process to exit. */
+    STOP_MS = 30000,
     EXIT_NO_ENVOY = 127,
 };
 
@@ -205,8 +208,8 @@ static void supervise(struct supervisor *v)
 {
     struct keeper *k = &v->sidecar.keeper;
     for (; !v->stops; poll_events(v)) {
-        /* While Envoy is starting with a valid certificate, skips the renewal requests, so that
-         * slow cluster members cannot delay it. */
+        /* Skip certificate renewal while Envoy is starting and the certificate is still valid, so
+         * that slow cluster members cannot delay the start. */
         bool starting = !v->serving && loop_lasting_ms() - v->envoy_ms < START_MS;
         int status =
             starting && renewer_has_valid_cert(k) ? EXIT_DONE : renewer_refresh_certs_if_due(k);

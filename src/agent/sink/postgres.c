@@ -48,9 +48,9 @@ static bool run_sql(struct target *t, const char *sql)
     return postgres_run_query(t->connection, &(struct postgres_query){ .sql = sql });
 }
 
-/* Begins a transaction. The planner settings make deletions use the index, even while the
- * statistics say that a table is empty. The timeouts keep a hung sink process from locking out its
- * successor. */
+/* Begins a transaction. The planner settings make deletions use the index, even if the statistics
+ * say that a table is empty. The timeouts release the locks of a hung sink process, so that another
+ * process can take over. */
 static bool begin_txn(struct target *t)
 {
     long long ms = (long long)t->settings->timeout_s * 1000;
@@ -178,7 +178,8 @@ static bool write_postgres(struct target *t)
            apply(t, t->batch.changes, t->batch.n) && run_sql(t, "COMMIT");
 }
 
-/* The columns of a listed row. Those from LISTED_VALUE on hold its value. */
+/* The columns of the query that lists the target's configs and flags. LISTED_VALUE and all later
+ * columns hold the value. */
 enum { LISTED_FLAG, LISTED_ENVIRONMENT, LISTED_KEY, LISTED_VERSION, LISTED_TIME, LISTED_VALUE };
 
 static void on_content_row(void *context, const struct span *columns, size_t n)
@@ -206,7 +207,8 @@ static bool list_rows(struct target *t, const char *sql)
 }
 
 #define TAG "version, (extract(epoch FROM updated_at::timestamptz) * 1000)::bigint"
-/* Formats target_users as the sink does when it writes them, with each element in quotes. */
+/* An SQL expression that formats the array column target_users with each element in quotes, which
+ * is how the sink writes it. */
 #define USERS                                                                                      \
     "CASE WHEN target_users IS NOT NULL THEN '{' || array_to_string(ARRAY(SELECT '\"' || "         \
     "replace(replace(u, chr(92), repeat(chr(92), 2)), '\"', chr(92) || '\"') || '\"' "             \

@@ -104,7 +104,8 @@ static bool refresh_redis(struct target *t)
 
 struct listing {
     struct target *target;
-    struct sink_set versions; /* the content of the version keys */
+    /* The version numbers read from the Redis keys "KIND:version:NAME:ENVIRONMENT". */
+    struct sink_set versions;
 };
 
 /* Handles a key "KIND:version:NAME:ENVIRONMENT", which is given without the key prefix. */
@@ -142,8 +143,9 @@ static bool list_below(struct listing *l, const char *kind)
     return redis_scan(t->connection, span_text(prefix), on_key, l);
 }
 
-/* Lists the target's entries. If an entry's version key is missing or wrong, it gets an impossible
- * digest, so that it counts as different from the cluster's. */
+/* Reads the configs and flags in Redis into t->content. Each has a second Redis key with its
+ * version. If that key is missing or wrong, the entry gets the impossible digest 0, so that it
+ * counts as different from the cluster's value. */
 static bool list_redis(struct target *t)
 {
     struct listing l = { .target = t };

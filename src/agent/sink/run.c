@@ -1,22 +1,23 @@
-/* `confman sink run`: reads pages of changes and writes each to the target, with its position.
+/* `confman sink run`: writes each page of the change feed to the target, with its feed position.
  *
  * The position stored at the target is authoritative, and is read again after any failure. Each
- * write is conditional on the expected position, so a second runner does no harm; the lease only
- * avoids duplicate work.
+ * write is conditional on the expected position, so a second process (runner) for the same sink
+ * does no harm; the lease only avoids duplicate work.
  *
- * A position is "CLUSTER:SCOPE:CURSOR". Without a usable cursor the runner takes a snapshot: it
+ * A position is "CLUSTER:SCOPE:CURSOR": the cluster's ID, a checksum of the settings that select
+ * the data, and the place in the feed. Without a usable cursor the runner takes a snapshot: it
  * lists the target's content, writes what differs, and deletes the rest. During a snapshot the
  * cursor is "snapshot-RANDOM", so an interrupted snapshot is restarted, without repeating the
- * writes that it has made. If a target needs a transaction in several parts, "+N" after the cursor
- * says that the next N changes have been written too.
+ * writes that it has made. If a transaction must be split over several writes, "+N" after the
+ * cursor says that the next N changes have been written too.
  *
- * A position does not prove that the data is still there. So the runner compares the target with
- * the cluster at its cursor after each connect, when a table or topic was replaced, and
+ * A target can lose data and still have its position. The runner therefore compares the target with
+ * the cluster at the cursor's revision: after each connect, when a table or topic was replaced, and
  * periodically. It writes what is missing or wrong, and deletes nothing.
  *
- * A position proves that the sink owns the target's entries whose names the cluster has, or has
- * deleted since. Without a position, a snapshot needs "overwrite", or evidence that the target
- * holds only copies of the cluster's data.
+ * A snapshot must not destroy another writer's data. If the target has a position, the sink owns
+ * each entry whose name exists in the cluster, or was deleted there after that position. Without a
+ * position, a snapshot needs "overwrite", or evidence that the target has only this cluster's data.
  *
  * Target operations run on a second thread, so that the lease is renewed while they block. */
 #include <inttypes.h>
@@ -41,7 +42,7 @@ enum {
     /* The pause after a check or a comparison is at least this multiple of its duration. */
     CHECK_PAUSE_FACTOR = 20,
     COMPARE_PAUSE_FACTOR = 100,
-    /* How often one write is repeated after a pause that the target asked for. */
+    /* Maximum number of retries of one write when the target keeps asking for a pause. */
     PAUSED_WRITES_MAX = 10,
     /* Interval for saving a feed position that has advanced without any changes to write. */
     CHECKPOINT_MS = 5000,
@@ -52,8 +53,7 @@ enum {
     YIELD_MS = 60000,
     STOP_MS = 3000, /* time for the target to finish after a signal */
     LARGE_BATCH_PAGES = 8,
-    /* Results of one step of the main loop, in addition to the exit statuses and
-     * SESSION_COMPACTED. */
+    /* A step of the main loop returns an exit status, SESSION_COMPACTED, or one of these values. */
     TARGET_FAILED = SESSION_COMPACTED + 1,
     CAUGHT_UP,
 };
@@ -86,10 +86,9 @@ struct runner {
     struct arena ahead_arena;
     bool has_ahead, reads_ahead;
     struct feed_cursor cursor;
-    int64_t written; /* the number of changes after the cursor that the target already has */
+    int64_t written; /* changes of a split transaction that are written beyond the cursor */
     struct buf from; /* Page token for the next page of a snapshot or TTL refresh. */
-    /* The next entry at the target that may no longer exist in the cluster, and that the snapshot
-     * may have to delete. */
+    /* The target's next entry to examine. A snapshot deletes it if the cluster lacks it. */
     struct sink_entry *orphan;
     /* permitted: reading changes from the server has succeeded. started: the sink has written to
      * the target or caught up with it. */
@@ -122,7 +121,7 @@ static int read_ahead(struct runner *r)
                           all->changes, size * all->n);
     for (int i = 1; i < LARGE_BATCH_PAGES && all->more; i++) {
         if (sink_session_read_feed_page(&r->session, &all->cursor, NULL, arena, &page) != EXIT_DONE)
-            break; /* the next read will report the same failure */
+            break; /* keep the pages read so far; the next read will report the failure */
         memcpy(all->changes + all->n, page.changes, size * page.n);
         page.changes = all->changes;
         page.n += all->n;
@@ -208,8 +207,8 @@ static int run_target_op(struct runner *r, target_op *op)
 
 /* ---- positions and reports ---- */
 
-/* Parses a feed position and returns who wrote it. The runner's cursor is set to it, or to
- * revision 0 if it does not point into this cluster's history. */
+/* Parses a feed position and returns who wrote it. Sets r->cursor to the position's cursor, or to
+ * revision 0 if the position does not point into this cluster's history. */
 static enum origin position_read(struct runner *r, const char *text)
 {
     struct span position = span_of(text, strcspn(text, "+"));
@@ -267,8 +266,8 @@ static bool is_interrupted(const struct runner *r)
     return r->stop_ms || !r->session.holds;
 }
 
-/* Writes the target's batch. If the target asks for a pause, the same batch is sent again after it,
- * because reconnecting would restart a snapshot, which a rate limit might never let finish. */
+/* Writes the current batch. If the target asks for a pause, waits and sends the batch again.
+ * Reconnecting would restart a snapshot, which might then never finish under a rate limit. */
 static int write_with_pauses(struct runner *r)
 {
     for (int pauses = 0; run_target_op(r, r->ops->write) != EXIT_DONE; pauses++) {
@@ -315,7 +314,8 @@ static int write_batch(struct runner *r, enum sink_phase phase, const struct fee
     return EXIT_DONE;
 }
 
-/* Advances the cursor past the first n changes of a page that has more than n. */
+/* Records that the first n changes of a page are written; the page must have more than n. The
+ * cursor moves to the last complete revision, and r->written counts the changes after it. */
 static void advance_within_page(struct runner *r, const struct feed_change *changes, size_t n)
 {
     size_t whole = n;
@@ -329,8 +329,8 @@ static void advance_within_page(struct runner *r, const struct feed_change *chan
     r->written += (int64_t)(n - whole);
 }
 
-/* Writes a page's changes in as many batches as the target needs. For PHASE_CHANGES, the cursor
- * advances with each batch, and finally to the page's. */
+/* Writes a page's changes in as many batches as the target needs. For PHASE_CHANGES, r->cursor
+ * advances with each batch, and equals page.cursor after the last one. */
 static int write_page(struct runner *r, enum sink_phase phase, struct feed_page page)
 {
     struct target *t = &r->target;
@@ -466,9 +466,9 @@ static int snapshot_page(struct runner *r, struct feed_page *page)
     return status;
 }
 
-/* Compares the target's content with the cluster at the cursor's revision; 0 is replaced by the
- * newest revision. Marks the entries with the same version. With any_version, marks every entry
- * whose name the cluster has. Sets *gaps if the target lacks a config or flag. */
+/* Compares the target with the cluster at the cursor's revision, or at the newest if that is 0.
+ * Sets `verified` on each entry that has the cluster's version or, with any_version, whose name the
+ * cluster has. Sets *gaps if the target lacks a config or flag. */
 static int compare(struct runner *r, bool any_version, bool *gaps)
 {
     const struct sink_set *content = &r->target.content;
@@ -494,13 +494,12 @@ static int compare(struct runner *r, bool any_version, bool *gaps)
     return EXIT_DONE;
 }
 
-/* Sets `verified` on the target's entries that the cluster has deleted after `position`. A snapshot
- * may delete those, because following the change feed would have deleted them too.
+/* Sets `verified` on the target's entries that the cluster has deleted after `position`, which
+ * allows a snapshot to delete them. Following the change feed would have deleted them too.
  *
  * The cluster may be unable to list its deletions, for example if its data directory was replaced
- * by an older copy. An entry is then verified if nothing points to another writer: the entry has a
- * version, it is not newer than `position`, and the last comparison found no extra entries at the
- * target. */
+ * by an older copy. An entry is then assumed to be this sink's own if it has a version, it is not
+ * newer than `position`, and the last comparison found no extra entries at the target. */
 static int mark_deleted(struct runner *r, const struct feed_cursor *position)
 {
     struct feed_page page = { .more = true };
@@ -582,9 +581,9 @@ static int start_copying(struct runner *r)
     return write_batch(r, PHASE_SNAPSHOT_BEGIN, NULL, 0);
 }
 
-/* Starts a snapshot (a full copy) of the cluster's data. A new webhook sink with nothing to send
- * skips it if the receiver stores no feed position. Such a receiver may hold another cluster's
- * data, all of which an empty snapshot would delete. */
+/* Starts a snapshot (a full copy) of the cluster's data. A new webhook sink skips an empty snapshot
+ * if the receiver stores no feed position. The sink cannot tell whether such a receiver holds
+ * another cluster's data, and an empty snapshot would delete all of that data. */
 static int begin_snapshot(struct runner *r)
 {
     struct target *t = &r->target;
@@ -813,7 +812,7 @@ static int write_changes(struct runner *r, struct feed_page page, bool save_now)
     return EXIT_DONE;
 }
 
-/* Ends --until-caught-up, after a comparison if the target may have altered what was written. */
+/* Ends --until-caught-up, after a comparison if the target may have altered the written values. */
 static int finish(struct runner *r)
 {
     r->finishing = true;
@@ -917,7 +916,8 @@ static void target_failed(struct runner *r)
     if (!r->reported_ms)
         report(r, true);
     close_target(r);
-    /* Keep the lease during a pause that the target asked for; a standby would not know of it. */
+    /* Release the lease after failing for YIELD_MS, unless the target has asked for a pause. A
+     * standby process that took over would not know about the pause. */
     if (!r->failing_ms || r->target.retry_after_ms) {
         r->failing_ms = loop_lasting_ms();
     } else if (loop_lasting_ms() - r->failing_ms > YIELD_MS) {

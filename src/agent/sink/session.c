@@ -109,8 +109,8 @@ static struct span key_of(struct session *s, const char *suffix)
     return arena_format_span(&s->arena, FEED_SINKS "%s%s", s->name, suffix);
 }
 
-/* Runs op in a transaction, on condition that the sink's lock key (the runner key) is attached to
- * the given lease. Lease 0 matches if no process holds that key. */
+/* Runs `op` in a transaction, but only if the sink's lock key (FEED_RUNNER) is attached to `lease`.
+ * With lease 0, it runs only if no process holds the lock. */
 static int txn_if_lease(struct session *s, int64_t lease, struct pb_request_op *op,
                         struct pb_txn_response *out)
 {
@@ -151,7 +151,7 @@ static int grant(struct session *s)
 }
 
 /* Returns a checksum of a webhook's URL path and query, to distinguish webhooks on the same host.
- * They may contain a token, so only the checksum is stored. */
+ * Only the checksum is stored, because the path or query may contain a credential. */
 static const char *path_checksum(struct session *s)
 {
     const struct sink_url *url = &s->settings->url;
@@ -184,10 +184,11 @@ static void load_report(struct session *s, struct span text)
         for (size_t i = 0; i < NUMBERS; i++)
             *number_at(&s->report, i) = jsonr_get_integer(report, numbers[i].name);
     }
-    /* For a webhook sink, keep the position from the stored status report if it starts with another
-     * cluster's ID. (If the sink had sent nothing yet, the report has only that ID.) A foreign ID
-     * is the only sign that this cluster was restored from a backup. Keep it even if the webhook's
-     * URL has changed, because the new URL may lead to the same receiver. */
+    /* For a webhook sink, keep the feed position of the stored status report if it starts with
+     * another cluster's ID, because that is the only sign that this cluster was restored from a
+     * backup. If the sink had sent nothing yet, the report has no position, so keep its cluster ID
+     * (`prefix`) instead. Do this even if the webhook's URL has changed, because the new URL may
+     * lead to the same receiver. */
     const char *origin = position[0] ? position : prefix;
     if (s->settings->type == SINK_WEBHOOK && strchr(origin, ':') &&
         !span_starts(span_text(origin), span_text(position_prefix(s))))
@@ -260,8 +261,8 @@ int sink_session_acquire_lease(struct session *s)
 {
     struct pb_txn_response r;
     arena_reset(&s->arena);
-    /* First checks with a read-only transaction that no other process runs the sink, so that a
-     * standby causes no writes. */
+    /* First check with a read-only transaction that no other process runs the sink. A standby
+     * process can then poll without causing any writes. */
     int status = txn_if_lease(s, 0, NULL, &r);
     if (status != EXIT_DONE || !r.succeeded)
         return status;

@@ -57,7 +57,8 @@ struct target {
     bool has_configs, has_flags, definitions, verbatim;
     uint64_t tables;
     int64_t offsets; /* Kafka: the data topic has at least this many offsets */
-    /* Webhook: the size of the next batches, and the smallest size that was answered with 413. */
+    /* Webhook only. `batch_bytes` is the current limit on a batch's size. `refused_bytes` is the
+     * smallest size that the receiver has rejected with 413. */
     size_t batch_bytes, refused_bytes;
     int64_t asked_ms;        /* when Redis's sentinels or a webhook's position were last queried */
     struct sink_batch batch; /* The input of the write and refresh operations. */
@@ -65,7 +66,8 @@ struct target {
     struct sink_set content;
 };
 
-/* Target operations block, and run on a worker thread. After a failure only close is called. */
+/* An operation on a sink's target. It blocks, and runs on a worker thread. After it fails, the only
+ * operation called is `close`. */
 typedef bool target_op(struct target *t);
 struct target_ops {
     /* Connects, checks that the target can hold the data, and reads the stored feed position. */
@@ -103,9 +105,9 @@ bool sink_target_read_password(struct target *t);
 /* True if e, an entry read from the target, has the change's version and value. e may be NULL. */
 bool sink_entry_is_up_to_date(struct target *t, const struct sink_entry *e,
                               const struct feed_change *c);
-/* True if the target's entry e was written by a sink from the version in c. Besides the version,
- * either the timestamp or the value must match: a user may have edited the value, or a trigger the
- * timestamp. */
+/* True if the target's entry `e` was written by a sink from the change `c`. The version numbers
+ * must match, and so must either the timestamps or the values. One of those two is enough, because
+ * a user may have edited the value, or an SQL trigger may have changed the timestamp. */
 bool sink_entry_has_same_version(struct target *t, const struct sink_entry *e,
                                  const struct feed_change *c);
 /* True if the listed entry is present, and is selected by the sink's settings. */
@@ -168,7 +170,7 @@ struct session {
     struct sink_report report;
 };
 
-/* A result in addition to the exit statuses: the changes after the cursor have been compacted. */
+/* Returned instead of an exit status if the changes after the cursor have been compacted. */
 enum { SESSION_COMPACTED = 100 };
 void sink_session_init(struct session *s, const struct options *o,
                        const struct sink_settings *settings, struct arena *arena);

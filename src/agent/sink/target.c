@@ -1,5 +1,5 @@
-/* What all kinds of sink target share: their lifetime, position errors, and the comparison of their
- * listed content with the cluster's. */
+/* Code shared by all kinds of sink target. It sets up and frees a target, reports an unexpected
+ * feed position, and compares the target's content with the cluster's. */
 #include <inttypes.h>
 #include <stdio.h>
 #include "agent/sink/sink.h"

@@ -17,7 +17,8 @@ struct verifier {
     struct session session;
     struct arena arena; /* holds one page */
     struct feed_cursor cursor;
-    struct sink_set changed; /* the names that were written after the cursor */
+    /* The configs and flags that changed after the compared revision (`cursor`). */
+    struct sink_set changed;
     int64_t compared, differences;
     bool catching_up; /* the running sink did not reach the compared revision in time */
     bool json;
@@ -32,7 +33,8 @@ static int read_page(struct verifier *v, const struct feed_cursor *cursor, const
     return sink_session_read_feed_page(&v->session, cursor, from, &v->arena, page);
 }
 
-/* Sets *behind if an active runner has yet to write changes up to the cursor. */
+/* Sets *behind if a process is running this sink and has not yet written all changes up to the
+ * compared revision (v->cursor). */
 static int is_runner_behind(struct verifier *v, bool *behind)
 {
     struct feed_page page = { .more = true };
@@ -81,7 +83,8 @@ static int list_target(struct verifier *v)
                             t->fault.why);
 }
 
-/* Collects the names that were written between the cursor and the cluster's current revision. */
+/* Adds to v->changed the configs and flags that have changed since the compared revision
+ * (v->cursor). */
 static int collect_later_changes(struct verifier *v)
 {
     struct feed_page page;

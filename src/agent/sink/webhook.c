@@ -163,8 +163,8 @@ static bool open_webhook(struct target *t)
     return ask_position(t, t->position, &t->forgets);
 }
 
-/* Checks the receiver's stored feed position. Its content cannot be read, so only the position
- * shows whether it has lost its data. */
+/* Checks that the webhook receiver still stores the expected feed position. A receiver's data
+ * cannot be read back, so this is the only way to detect that it has lost data. */
 static bool check_webhook(struct target *t)
 {
     int64_t check_s = t->settings->check_s < 0 ? COMPARE_DEFAULT_S : t->settings->check_s;
