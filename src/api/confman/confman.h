@@ -13,8 +13,8 @@
 #include "base/span.h"
 #include "wire/http/http.h"
 
-/* Translates a request message, allocating in the arena. Returns ERR_MESSAGE_MALFORMED, or
- * ERR_BAD_REQUEST with *detail set. */
+/* Translates a gRPC request message into a REST request, allocated in the arena. Fails with
+ * ERR_MESSAGE_MALFORMED, or with ERR_BAD_REQUEST and a message in *detail. */
 enum err native_grpc_request_to_rest(const struct grpc_method *method, struct span message,
                                      struct arena *arena, struct http_request *out,
                                      const char **detail) MUST_CHECK;

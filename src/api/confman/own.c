@@ -359,7 +359,8 @@ enum err native_grpc_response_from_rest(const struct grpc_method *method, struct
     char why[JSONR_WHY_MAX];
     if (json.len > JDOC_BYTES_MAX)
         return ERR_ANSWER_TOO_LARGE;
-    /* A page of configs can have more JSON values than one config may have. */
+    /* Use the parser with the higher limit, because a page of configs can have more JSON values
+     * than a single config is allowed to have. */
     enum err e = jdoc_read_large(json, arena, &doc, &fault);
     if (e != ERR_OK)
         return e == ERR_BODY_TOO_LARGE ? ERR_ANSWER_TOO_LARGE : e;

@@ -52,6 +52,7 @@ struct acl {
 const char *acl_add_policy(struct acl *a, struct span text, bool legacy, const char *origin);
 void acl_add_service_identity(struct acl *a, struct span service);
 void acl_add_node_identity(struct acl *a, struct span node);
-/* Fills in a->permissions, and completes a->omissions. */
+/* Translates the added rules into a->permissions. Rules that cannot be translated are added to
+ * a->omissions. */
 void acl_translate_to_permissions(struct acl *a);
 void acl_close(struct acl *a);

@@ -7,7 +7,8 @@
 #include "base/prng.h"
 #include "core/prepared/prepared.h"
 
-#define CONSUL_VERSION "1.20.0" /* Nomad requires at least 1.8 */
+/* The Consul version reported to clients; Nomad requires at least 1.8. */
+#define CONSUL_VERSION "1.20.0"
 
 /* ---- agent endpoints: the instances that the caller's host registered ---- */
 

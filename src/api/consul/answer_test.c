@@ -1,8 +1,9 @@
+/* Tests the responses of Consul's read endpoints. */
 #include "api/consul/consul_int.h"
 #include "base/test.h"
 
-/* Tests the responses of Consul's read endpoints. The fixture has two hosts, each with an instance
- * of "Web": a cluster member, and a host with its own check. */
+/* The fixture has two hosts, each with an instance of "Web": a cluster member, and a host with its
+ * own check. */
 static struct {
     struct alloc heap;
     struct kv *kv;

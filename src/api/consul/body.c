@@ -184,7 +184,7 @@ static bool check_weights(struct reading *r, const struct given_service *s)
            consul_reject(r, 400, "Invalid Weights: DNS Weight must be between 0 and 65535");
 }
 
-/* True for each spelling of the wildcard address. */
+/* True if the address is the IPv4 or IPv6 wildcard address. */
 static bool is_wildcard_address(struct span address)
 {
     return span_is(address, "0.0.0.0") || span_is(address, "::") || span_is(address, "[::]");

@@ -270,8 +270,8 @@ static bool read_query(struct reading *r)
            consul_reject(r, 400, "Invalid value for ?passing");
 }
 
-/* Rejects a write that asks for a dry run. The method does not identify writes, because some routes
- * of the kind CONSUL_WRITE accept GET. */
+/* Rejects a write that asks for a dry run. The route's kind is checked as well as the HTTP method,
+ * because some Consul routes write on GET. */
 static bool check_dry_run(struct reading *r)
 {
     bool reads = r->call->kind != CONSUL_WRITE && http_method_in_list("GET", r->http->method);

@@ -17,7 +17,8 @@
 #include "wire/http/http.h"
 
 enum {
-    CONSUL_TAGS_MAX = 32,           /* "tag" parameters per request; also "node-meta" */
+    /* Maximum number of "tag" parameters in a request, and of "node-meta" parameters. */
+    CONSUL_TAGS_MAX = 32,
     CONSUL_WAIT_MS = 5 * 60 * 1000, /* default wait of a blocking query */
     CONSUL_WAIT_MAX_MS = 10 * 60 * 1000,
     CONSUL_VALUE_MAX = 512 << 10,
@@ -69,8 +70,9 @@ struct consul_entry {
 };
 #define CONSUL_NODE_ID "node-id"
 
-/* `confman agent` sends its node name in the first header. A member that supports it responds with
- * the second, which says whether the member has a quorum: "true" or "false". */
+/* `confman agent` sends its node name in CONSUL_NODE_HEADER. A member that supports this header
+ * responds with CONSUL_QUORUM_HEADER, which says whether the member has a quorum: "true" or
+ * "false". */
 #define CONSUL_NODE_HEADER "x-confman-node"
 #define CONSUL_QUORUM_HEADER "x-confman-quorum"
 /* In responses to an agent: "CLUSTER_ID/REVISION". The revision is 0 if it may be stale. */
@@ -133,8 +135,10 @@ struct consul_call {
     struct span event; /* for GET event/list, the event name; empty for all */
     /* Fields for prepared queries. `id` is the ID in the body, if it has one. */
     struct span query_name;
-    struct span definition; /* the stored JSON without "ID"; empty unless the request writes one */
-    uint64_t limit;         /* the most instances to return; 0 for all */
+    /* The prepared query to store, as JSON without "ID". Empty unless the request creates or
+     * updates a query. */
+    struct span definition;
+    uint64_t limit; /* the most instances to return; 0 for all */
     /* The server sets these fields before it encodes the result of a prepared query. */
     const struct prepared_query *query;
     unsigned failovers;
@@ -241,6 +245,6 @@ void consul_empty_response(struct http_answer *out); /* an empty 200 response */
 /* True for catalog/services without a filter. Its result changes only with the set of service names
  * and tags, whereas a filtered result can change with any instance or node. */
 bool consul_is_unfiltered_service_list(const struct consul_call *c);
-/* Returns the node name of an agent, even if the catalog does not have that agent. c may be
- * NULL. */
+/* Returns the Consul node name of the host `agent`. If `c` is NULL or does not have that host, the
+ * name is derived from `agent` itself. */
 struct span consul_node_name(const struct catalog *c, struct span agent, struct arena *arena);

@@ -1,5 +1,6 @@
-/* Fuzzes the reader of an agent's definitions. The first byte chooses the source. What is accepted
- * can be copied, and saved and read again. */
+/* Fuzzes the parser of an agent's service and check definitions. The first byte selects the input
+ * format (enum consul_source). Every accepted definition must survive being copied, and being saved
+ * and parsed again. */
 #include "api/consul/definition.h"
 #include "base/check.h"
 

@@ -1,5 +1,5 @@
-/* decode: decodes JSON bodies like Go's decoder, driven by tables of fields. Field names match in
- * any case and with underscores. */
+/* decode: decodes JSON bodies like Go's decoder, driven by tables of fields. Letter case and
+ * underscores are ignored when field names are compared. */
 #pragma once
 #include "api/consul/consul_int.h"
 #include "wire/jdoc/jdoc.h"
@@ -20,8 +20,8 @@ enum shape {
     SHAPE_UINT64,
     SHAPE_JSON,  /* any value, stored as a pointer into the document */
     SHAPE_ARRAY, /* an array, stored as a pointer into the document */
-    /* A kind of check that is not supported; if the field is set, its name is stored for the error
-     * message. */
+    /* A field that selects an unsupported kind of check, such as "OSService". If it is set, the
+     * field's name is stored for the error message. */
     SHAPE_TARGET,
     SHAPE_EMPTY,   /* a known field that must be empty */
     SHAPE_IGNORED, /* a known field that is ignored */

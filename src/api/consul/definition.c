@@ -1,5 +1,6 @@
-/* Reads and writes an agent's definitions. The fields are decoded as those of the HTTP API are.
- * While a text is read, the `mark` of each value is its offset in the text, or 0 if unknown. */
+/* Parses and writes an agent's service and check definitions, with the same field decoders as the
+ * HTTP API. During parsing, the `mark` of each JSON value holds its offset in the input, or 0 if
+ * that is unknown. */
 #include "api/consul/definition.h"
 #include <stdio.h>
 #include "api/consul/check.h"

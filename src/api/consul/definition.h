@@ -1,7 +1,9 @@
-/* definition: the service and check definitions of a Consul agent, from its files (JSON or HCL) or
- * from a request, and the requests with which `confman agent` registers them at a member. Pure.
+/* definition: parses the service and check definitions of a Consul agent, from its files (JSON or
+ * HCL) or from a request. Also builds the requests with which `confman agent` registers them at a
+ * member. Does no I/O.
  *
- * A service and each of its checks are separate definitions. Files follow Consul's agent/config. */
+ * A service and each of its checks are separate definitions. The file format follows Consul's
+ * package agent/config. */
 #pragma once
 #include "api/consul/consul.h"
 
@@ -30,7 +32,8 @@ struct consul_definition {
     size_t n_args;
 };
 
-/* The result of reading, in the arena. On failure, `why` and `line` describe the first error. */
+/* The definitions parsed from one file or request body, allocated in the arena. On failure, `why`
+ * and `line` describe the first error. */
 struct consul_definitions {
     struct consul_definition *items; /* a service comes before its checks */
     size_t n, cap;
@@ -40,7 +43,7 @@ struct consul_definitions {
 
 enum consul_source {
     CONSUL_JSON_FILE,
-    CONSUL_HCL_FILE,   /* requires that jsonr_use has been called */
+    CONSUL_HCL_FILE,   /* parsed with jansson, so call jsonr_use first */
     CONSUL_SAVED_FILE, /* JSON from consul_write_definitions */
     CONSUL_SERVICE_BODY,
     CONSUL_CHECK_BODY,
@@ -91,7 +94,8 @@ struct consul_host {
 
 /* True for the reads that consul_write_agent_local_response answers. */
 bool consul_is_agent_local_read(const struct consul_call *c);
-/* Writes the response into body. *out points into body. */
+/* Answers a read of the agent's own services or checks, which `host` lists. Writes the response
+ * body into `body`, to which *out then points. */
 void consul_write_agent_local_response(const struct consul_call *c, const struct consul_host *host,
                                        struct buf *body, struct arena *arena,
                                        struct http_answer *out);

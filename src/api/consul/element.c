@@ -48,9 +48,9 @@ static const struct catalog_record *node_record(struct telling *t, const struct 
     if (t->node == a)
         return &t->node_record;
     size_t stored = a->itself ? stored_bytes(a->itself) : 0;
-    /* The CPU budget for ?filter= normally grows by the size of each record that is read. Do not
-     * add the node's size for /v1/catalog/services, which reads the same node once per service and
-     * would inflate the budget. */
+    /* Each record that is read normally adds its size to the CPU budget for ?filter=. A node's
+     * record adds nothing for /v1/catalog/services, because that route reads the same node once per
+     * service, which would inflate the budget. */
     bool repeats = t->call->op == CONSUL_CATALOG_SERVICES;
     grant_steps(t, repeats ? 0 : stored);
     (void)consul_filter_charge_budget(&t->run, stored);

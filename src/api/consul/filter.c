@@ -32,8 +32,8 @@ struct filter {
     int64_t number; /* the parsed value for a NUMBER field */
     bool truth;     /* the parsed value for a BOOL field */
     const pcre2_code *pattern;
-    /* Cost factor for character classes, which PCRE2 searches linearly for a non-ASCII
-     * character. */
+    /* A multiplier for the estimated CPU cost of matching. It grows with the number of non-ASCII
+     * characters in the pattern, because PCRE2 searches a character class linearly for those. */
     size_t class_weight;
     size_t item_steps; /* budget steps charged for trying one item of the regular expression */
     /* The most bytes of input that one item of the regular expression can read before it fails to
@@ -64,9 +64,9 @@ struct parser {
     struct span text;
     size_t at;
     struct arena *arena;
-    const char *why; /* a fatal error */
+    const char *why; /* the message of an error that ends parsing, or NULL */
     size_t far;      /* the furthest position that parsing reached */
-    unsigned wanted; /* the tokens that were expected at that position */
+    unsigned wanted; /* bit mask of the tokens (enum token) that were expected at `far` */
     unsigned depth, matches;
 };
 
@@ -577,8 +577,10 @@ static bool may_be_supplementary(struct span s)
     return s.data[0] >= 0xf0 || span_starts(s, SPAN("\\o{")) || span_starts(s, SPAN("\\N{"));
 }
 
-/* Returns false if the pattern could take too long to compile. With the flag (?i), PCRE2 visits
- * every character of a range, so wide ranges are slow. The estimate is an upper bound. */
+/* Estimates the cost of the pattern's non-ASCII ("wide") characters, and sets f->class_weight.
+ * Returns false if the filter's patterns could take too long to compile: with the flag (?i), PCRE2
+ * visits every character of a range, and non-ASCII ranges can be huge. The estimate is an upper
+ * bound. */
 static bool charge_wide_characters(struct type_checker *m, struct filter *f)
 {
     enum { WIDE_RANGES_MAX = 16, WIDE_PER_STEP = 8 };
@@ -655,7 +657,8 @@ static bool check_match(struct type_checker *m, struct filter *f)
     return f->match != MATCH_PATTERN || compile_pattern(m, f);
 }
 
-/* Casts away const, which is safe until consul_filter_compile returns the tree. */
+/* Casts away const from a node of the filter's syntax tree. This is safe only while
+ * consul_filter_compile is still building the tree. */
 static struct filter *mutable_node(const struct filter *f)
 {
     return (struct filter *)(uintptr_t)f;
@@ -747,7 +750,9 @@ struct filter_matcher {
     pcre2_general_context *memory;
     pcre2_match_context *context;
     pcre2_match_data *data;
-    size_t item_steps, class_weight, position; /* state of the current match */
+    /* The cost factors of the pattern being matched (see struct filter), and the last offset
+     * reached in the text. */
+    size_t item_steps, class_weight, position;
 };
 
 bool consul_filter_charge_budget(struct filter_run *run, size_t steps)

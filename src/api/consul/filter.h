@@ -44,8 +44,9 @@ struct filter;
 const struct filter *consul_filter_compile(struct span text, const struct filter_field *fields,
                                            struct arena *arena, const char **why);
 
-/* The state of evaluating one request's filter over all its elements. A step takes about as long as
- * writing and parsing one byte of JSON. The caller may add to and subtract from steps_left. */
+/* The state of applying one request's filter to all elements of the response. `steps_left` is the
+ * remaining CPU budget, which the caller may raise or lower. One step is about the time to write
+ * and parse one byte of JSON. */
 struct filter_run {
     struct alloc *alloc;
     int64_t steps_left;

@@ -29,7 +29,7 @@ static struct shown describe(const struct telling *t, const struct consul_host_i
     return s;
 }
 
-/* True if the item is a visible service that the request asks for. */
+/* True if the item is a service that matches the request and that the caller may see. */
 static bool is_requested(const struct telling *t, const struct consul_host_item *i)
 {
     const struct consul_call *c = t->call;

@@ -39,7 +39,8 @@ enum {
     ZONE_SERVERS_MAX = 3,     /* maximum number of NS records in a response */
     ZONE_TEXTS_MAX = 32,      /* instances whose metadata a TXT response includes */
     ZONE_CNAMES_MAX = 3,      /* CNAMEs followed in one response */
-    /* Limit on SRV targets that are host names, because each needs its registration parsed. */
+    /* Maximum number of SRV records in one response whose target is a host name. They are costly,
+     * because each requires parsing the instance's registration. */
     ZONE_HOSTS_MAX = 100,
     /* Maximum number of registrations that are parsed for one response, to find tagged addresses
      * such as lan_ipv6. */
@@ -49,8 +50,9 @@ enum {
 
 struct zone;
 
-/* domains is a comma-separated list, such as "consul,svc", and datacenter is one label. In a
- * region, that label is an alias for the region's name. On error, returns NULL and sets *why. */
+/* Creates the DNS zone. `domains` is a comma-separated list, such as "consul,svc". `datacenter` is
+ * one DNS label; if the cluster is a region, that label is an alias for the region's name. On
+ * error, returns NULL and sets *why. */
 struct zone *zone_open(struct alloc *alloc, const char *domains, const char *datacenter,
                        uint64_t seed, const char **why);
 void zone_close(struct zone *z);
@@ -74,12 +76,13 @@ struct zone_view {
     const struct kv *kv;   /* holds the prepared queries; may be NULL */
     const struct geo *geo; /* NULL if GeoDNS is off */
     const uint8_t *from;   /* the sender's IP address in 16 bytes; needed only for GeoDNS */
-    int64_t revision;      /* the SOA's serial */
+    int64_t revision;      /* used as the serial number of the SOA record */
     struct arena *arena;   /* scratch memory that nothing else may use; reset after each response */
     /* Returns true if the client is allowed to see the service s or, if s is NULL, the records of
      * hosts. If the callback is NULL, everything is visible. */
     bool (*may)(void *context, const struct catalog_service *s);
-    bool (*is_other_region)(void *context, struct span name); /* may be NULL */
+    /* Returns true if `name` is the name of another region. The callback may be NULL. */
+    bool (*is_other_region)(void *context, struct span name);
     void *context;
     bool closed;    /* if true, every query is answered with REFUSED */
     bool recursion; /* true if this client's queries may go to a recursor */
@@ -89,7 +92,7 @@ struct zone_view {
  * server). Offsets count from the start of the partial response. */
 struct zone_forward {
     size_t name_at, name_len; /* the name to ask for; name_len is 0 if no recursor is needed */
-    size_t len;               /* bytes up to the end of the records */
+    size_t len;               /* length of the partial response, up to the end of its records */
     /* Number of CNAME records that lead from the queried name to the name sent to the recursor. */
     uint16_t cnames;
     uint8_t scope;

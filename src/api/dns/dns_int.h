@@ -7,7 +7,7 @@ enum {
     /* Size of the hash set of addresses: twice the number that fit into the largest response. */
     SEEN_SLOTS = 8192,
     SRV_MAX = 1500,              /* SRV records that fit into the largest response */
-    TARGET_BYTES = DNS_NAME_MAX, /* size of a generated name */
+    TARGET_BYTES = DNS_NAME_MAX, /* buffer size for a generated DNS name */
 };
 
 struct domain {

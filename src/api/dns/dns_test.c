@@ -1,3 +1,4 @@
+/* Tests DNS responses. */
 #include <stdlib.h>
 #include "api/dns/dns.h"
 #include "base/test.h"
@@ -5,8 +6,7 @@
 
 enum { PARTS_MAX = 5000 };
 
-/* Tests DNS responses. The fixture holds a store with a few services, and a zone that serves
- * them. */
+/* The fixture holds a store with a few services, and a zone that serves them. */
 struct fixture {
     struct alloc heap;
     struct kv *kv;
@@ -214,7 +214,8 @@ TEST(zone_uses_the_node_for_an_address_that_is_the_queried_name)
         { DNS_AAAA, "v.svc", "0 aa; an on.v.svc AAAA fd00::7; an v.svc CNAME on.v.svc" },
         { DNS_A, "far.svc", "0 aa; an far.svc CNAME host.example.org" },
         { DNS_A, "long.svc", "0 aa; an long.svc CNAME long.svc.example.org" },
-        /* A loop that the node's address does not end stops at ZONE_CNAMES_MAX. */
+        /* If the node's address cannot break a CNAME loop, the lookup stops after following
+         * ZONE_CNAMES_MAX CNAMEs. */
         { DNS_A, "o.svc",
           "0 aa; an o.svc CNAME o.svc; an o.svc CNAME o.svc; "
           "an o.svc CNAME o.svc; an o.svc CNAME o.svc" },
@@ -283,7 +284,8 @@ TEST(zone_answers_for_nodes_and_itself)
     EXPECT(teardown(&w));
 }
 
-/* Letters and numbers above 255 are not octets, even if the address ending in 0 exists. */
+/* In a PTR query, a label that is a letter or a number above 255 is refused. It must not be read as
+ * 0, which would match the registered address 10.0.0.0. */
 TEST(zone_reads_octets)
 {
     struct fixture w;
@@ -443,7 +445,7 @@ TEST(zone_cuts_large_services)
     got = query(&w, DNS_SRV, "hosts.service.consul", SPAN_NONE);
     EXPECT(!w.asked.cut && records_of(got, "; an") == ZONE_HOSTS_MAX);
     int first[2] = { 0 };
-    for (int i = 0; i < 1000; i++) { /* both addresses often come first */
+    for (int i = 0; i < 1000; i++) { /* count how often each of the two addresses is listed first */
         query(&w, DNS_A, "web.service.consul", SPAN_NONE);
         first[room[12 + 24 + 15] == 5]++;
     }

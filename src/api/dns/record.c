@@ -179,9 +179,9 @@ static struct span build_node_name(const struct lookup *l, const struct catalog_
     return build_name(l, catalog_node_name(a, text), "\4node", &a->address, out);
 }
 
-/* Builds a service's DNS name. Falls back to the form "0a000005.addr.dc1.consul" if the service's
- * key has a dot, which would be read as TAG.SERVICE, or an escape, which makes it differ from the
- * service's name. */
+/* Builds a service's DNS name from `key`, its escaped name. Falls back to the form
+ * "0a000005.addr.dc1.consul" if that DNS name would not resolve to the service: a dot in `key`
+ * would be read as TAG.SERVICE, and a percent escape is not part of the service's real name. */
 static struct span build_service_name(const struct lookup *l, struct span key,
                                       const struct catalog_address *a, uint8_t out[TARGET_BYTES])
 {

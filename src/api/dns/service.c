@@ -464,7 +464,9 @@ enum dns_code zone_lookup_prepared_query(struct lookup *l, size_t n)
     if (here && l->view->kv && !is_protocol &&
         prepared_query_resolve(l->view->kv, name, &arena, &q))
         code = execute_query(l, &q, &scratch);
-    else if (l->domain->brief) /* read "X.query" as tag X of a service named "query" */
+    /* This domain may omit the label "service", so read "X.query" as tag X of a service named
+     * "query". */
+    else if (l->domain->brief)
         code = is_protocol ? DNS_OK : zone_lookup_service(l, n + 1);
     else /* For another region answer SERVFAIL, because its prepared queries are not known here. */
         code = here ? missing_service(l, n) : DNS_SERVFAIL;

@@ -25,7 +25,8 @@ struct response_writer {
     size_t counts[EUREKA_STATUSES];
     bool open; /* an application element is open */
     bool owners_found;
-    struct map owners; /* struct vip_owner, by the hash of its address; filled on first use */
+    /* Maps the hash of a VIP address to a list of struct vip_owner. Filled on first use. */
+    struct map owners;
 };
 
 /* ---- writing either JSON or XML ---- */
@@ -45,7 +46,8 @@ static void object(struct response_writer *t, const char *name)
         tag(t, name, false);
 }
 
-/* Starts a list item. In XML a list is just a series of sibling elements. */
+/* Starts a list item: an object in JSON, or the element `name` in XML, where a list is just a
+ * series of sibling elements. */
 static void item(struct response_writer *t, const char *name)
 {
     if (t->call->json)
@@ -277,10 +279,11 @@ static void find_owners(struct response_writer *t)
     arena_close(&scratch);
 }
 
-/* True if instance `i` must not use the VIP address, because the address belongs to a service that
- * the user who registered `i` may not register. An address belongs to the service with the same
- * name, and to the services that own it (struct vip_owner). Finding the owners reads every record,
- * so a lookup of one application checks only the name. */
+/* True if instance `i` is not allowed to use the VIP address. That is so if the address belongs to
+ * another service, and the user who registered `i` has no permission to register that service.
+ *
+ * An address belongs to the service with the same name, and to its owners (see struct vip_owner).
+ * Finding the owners requires reading every record, so a lookup of one application skips them. */
 static bool is_foreign_vip(struct response_writer *t, const struct catalog_instance *i,
                            struct span vip)
 {
@@ -298,12 +301,12 @@ static bool is_foreign_vip(struct response_writer *t, const struct catalog_insta
     return false;
 }
 
-/* Returns `list`, an instance's VIP addresses, without those that belong to another service. The
- * instance may have claimed them before that service was registered. This also applies when all
- * applications are listed, because Java clients resolve VIP addresses from that response.
+/* Returns `list`, an instance's VIP addresses, without those that belong to another service. A
+ * check at registration is not enough, because the other service may be registered later. The list
+ * of all applications is filtered too, because Java clients resolve VIP addresses from it.
  *
- * An instance that was registered before authentication was enabled has no author to check, and
- * keeps all its addresses. */
+ * An instance that was registered before authentication was enabled keeps all its addresses,
+ * because there is no user whose permissions could be checked. */
 static struct span without_foreign_vips(struct response_writer *t, const struct catalog_instance *i,
                                         struct span list)
 {
@@ -439,9 +442,9 @@ static void write_deleted(struct response_writer *t, struct eureka_info *info)
     end_app(t);
 }
 
-/* Reports a deleted instance whose last record has been compacted away. The report is built from
- * the key and written once for each ID by which clients may know the instance; clients ignore
- * unknown IDs. */
+/* Reports a deleted instance whose last record has been compacted away, using only its store key.
+ * The key does not show which ID Eureka clients know, so the deletion is written once for each
+ * possible ID. Clients ignore unknown IDs. */
 static void write_deleted_from_key(struct response_writer *t, const struct catalog_key_parts *p)
 {
     struct catalog_record plain = { .name = p->service };

@@ -149,7 +149,8 @@ static enum err read_parameter(void *context, struct span name, struct span valu
         q->has_status = eureka_parse_status(value, &c->status);
         return q->has_status ? ERR_OK : ERR_BAD_REQUEST;
     }
-    return ERR_OK; /* Other parameters, such as "regions", concern unsupported features. */
+    /* Ignore other parameters, such as "regions"; their features are not supported. */
+    return ERR_OK;
 }
 
 static enum err read_query(const struct http_request *http, struct arena *arena,

@@ -22,9 +22,12 @@ enum {
     EUREKA_RENEW_S = 30, /* default heartbeat interval */
     EUREKA_TTL_S = 90,   /* default lease duration */
     EUREKA_TTL_MAX_S = 86400,
-    /* Limits the number of metadata pairs. Their size is limited only by that of the record. */
+    /* Maximum number of metadata pairs of an instance. A pair has no size limit of its own, but the
+     * whole record has one. */
     EUREKA_META_MAX = 256,
-    EUREKA_VIPS_MAX = 32, /* most VIP addresses in one list that are checked for ownership */
+    /* Maximum number of addresses in vipAddress, and in secureVipAddress. It applies only if
+     * authentication is enabled, because each address must then be authorized. */
+    EUREKA_VIPS_MAX = 32,
     EUREKA_DELTA_MS = 180 * 1000, /* a response to /apps/delta covers the changes of this period */
 };
 
@@ -160,8 +163,8 @@ struct eureka_view {
 /* Takes the next address from a comma-separated list of VIP addresses. */
 bool eureka_next_vip(struct span *list, struct span *vip);
 bool eureka_vip_list_contains(struct span list, struct span vip);
-/* A cheap test on the raw record, so that most records without the VIP address need not be
- * parsed. */
+/* Searches the instance's unparsed record for the VIP address. False means that the instance does
+ * not have the address; true means that it may. This avoids parsing most records. */
 bool eureka_may_have_vip(const struct catalog_instance *i, struct span vip);
 /* True if the instance (or, for the second function, any instance of the service) lists this
  * address as a plain or secure VIP address. Letter case is ignored. */

@@ -76,8 +76,8 @@ TEST(eureka_registrations)
                "\"ipAddr\":\"10.0.0.5\",\"port\":{\"$\":\"80\",\"@enabled\":true},"
                "\"unknown\":[1]," CENTER "}}") == ERR_OK);
     EXPECT(!eureka_info_to_catalog_record(&w.call.info, &w.arena, &r, &id));
-    /* The name takes the VIP address's spelling. The ID includes the app, to distinguish the apps
-     * of one host. */
+    /* The service name uses the letter case of the VIP address. The instance ID includes the
+     * application's name, so that two applications on one host get different IDs. */
     EXPECT(span_is(r.name, "shop") && span_is(id, "shop:h") && r.port == 80);
     EXPECT(r.n_checks == 1 && r.checks[0].ttl_ms == 90000 &&
            span_is(r.checks[0].id, "service:shop:h"));

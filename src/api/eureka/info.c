@@ -308,7 +308,8 @@ static enum eureka_status overridden(const struct catalog_instance *i,
     return find_pair(r->more, r->n_more, "overriddenStatus").len ? EUREKA_UP : EUREKA_UNKNOWN;
 }
 
-/* An instance whose heartbeat is overdue counts as evicted, as in Eureka. */
+/* True if the instance is hidden or its heartbeat is overdue. Eureka would have evicted such an
+ * instance. */
 static bool is_evicted(const struct catalog_instance *i)
 {
     for (unsigned k = 0; k < i->n_checks; k++)

@@ -206,7 +206,8 @@ enum err eureka_parse_instance_info(const struct http_request *http, struct aren
     struct jdoc *doc = NULL;
     *out = (struct eureka_info){ .status = EUREKA_UP,
                                  .overridden = EUREKA_UNKNOWN,
-                                 /* The defaults of InstanceInfo, such as DEFAULT_PORT. */
+                                 /* These defaults come from Eureka's class InstanceInfo
+                                  * (DEFAULT_PORT and others). */
                                  .port = 7001,
                                  .secure_port = 7002,
                                  .port_on = true,

@@ -79,7 +79,7 @@ void http_build_error_end(struct jsonw *w, struct buf *b, enum err e, const char
     jsonw_object_end(w);
     http_answer_set_body(out, err_http(e), "application/problem+json", b, arena);
     out->problem = e;
-    if (err_http(e) == 401) /* required by RFC 9110 15.5.2 */
+    if (err_http(e) == 401) /* RFC 9110 15.5.2 requires this header in a 401 response */
         http_answer_add_header(out, "www-authenticate", SPAN("Basic realm=\"confman\", Bearer"));
     if (e == ERR_METHOD_NOT_ALLOWED && detail)
         http_answer_add_header(out, "allow", span_text(detail));

@@ -1,5 +1,5 @@
-/* encoder: writes a response body from data that has been read and copied before. A costly body can
- * therefore be written on a worker thread (node/call/encode.h). */
+/* encoder: writes a response body from its own copy of the data. It needs no access to the store,
+ * so a costly body can be written on a worker thread (node/call/encode.h). */
 #pragma once
 #include "base/arena.h"
 #include "base/err.h"
@@ -10,12 +10,13 @@ struct encoded {
     struct span body;
 };
 
-/* The first field of a struct that holds the data. That data must be in the call's arena, or be
- * released by `close`. It must not point into the store or into the HTTP request. */
+/* Embed this struct as the first field of a struct that holds the data to encode. That data must be
+ * in the call's arena, or be released by `close`. It must not point into the store or into the HTTP
+ * request. */
 struct encoder {
-    /* May run on any thread, and more than once. Allocates only from the arena and its allocator.
-     * An encoder that can greatly expand its input fails with ERR_ANSWER_TOO_LARGE after `budget`
-     * bytes of output and work. */
+    /* Writes the body. It may run on any thread, and more than once, and allocates only from the
+     * arena and the arena's allocator. An encoder that can greatly expand its input fails with
+     * ERR_ANSWER_TOO_LARGE once the bytes that it has processed and written exceed `budget`. */
     struct encoded (*encode)(const struct encoder *e, size_t budget, struct arena *arena);
     void (*close)(struct encoder *e); /* optional; called on the thread that created the encoder */
     size_t input_bytes;

@@ -1,5 +1,5 @@
 /* request_id: the ID that connects an HTTP response with the log lines and audit records of its
- * request. A caller can choose it, so it is a label and proves nothing. */
+ * request. A client can choose the ID, so do not rely on it being unique or authentic. */
 #pragma once
 #include <stdint.h>
 #include "wire/http/http.h"
@@ -11,6 +11,6 @@ enum { REQUEST_ID_MAX = 128 };
  * Returns an empty span if the request has neither in a form that is safe in headers and logs. */
 struct span request_id_from_headers(const struct http_request *r);
 
-/* Formats 128 random bits as hexadecimal digits, like a trace ID. */
 enum { REQUEST_ID_DIGITS = 32 };
+/* Formats 128 random bits as hexadecimal digits, like a trace ID. */
 struct span request_id_format(uint64_t high, uint64_t low, uint8_t out[REQUEST_ID_DIGITS]);

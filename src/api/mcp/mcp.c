@@ -169,8 +169,9 @@ static void refuse_version(const struct message *m, struct span version)
     buf_close(&b);
 }
 
-/* Refuses a version header that names an unknown revision (transports, "Protocol Version Header").
- * `initialize` is exempt, because it negotiates the revision. */
+/* Rejects a request whose MCP-Protocol-Version header names an unknown version (MCP specification,
+ * transports, "Protocol Version Header"). `initialize` is exempt, because it negotiates the
+ * version. */
 static bool check_version_header(const struct message *m)
 {
     struct span version;

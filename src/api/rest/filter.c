@@ -1,6 +1,6 @@
-/* Filters list responses by the caller's permissions. The node has already limited the list's reads
- * to the readable keys. These functions check the data that a response adds from other parts of the
- * state. */
+/* Filters list responses by the caller's permissions. The range reads of a list are already limited
+ * to the keys that the caller may read. These functions check the items that do not come from those
+ * reads. */
 #include "api/rest/rest_int.h"
 
 bool rest_is_client_library_request(const struct http_request *http)
@@ -34,8 +34,9 @@ bool rest_list_caller_may_read_name(const struct rest_call *call, const struct k
         buf_span(&key, name);
         exists = kv_get_from_retained_history(kv, buf_all(&key), call->revision, &v) != ERR_OK ||
                  rollout_select_version(view, buf_all(&key), v);
-        /* Check the permission in the environment that has the flag. If none has it, because only a
-         * rollout creates it, the result for the requested environment (i == 0) stands. */
+        /* Check the permission in the environment that has the flag. A flag that a rollout is still
+         * creating may be in no environment, so fall back to the permission in the requested one (i
+         * == 0). */
         if (exists || i == 0)
             allowed = rest_list_caller_may_read_key(call, buf_all(&key));
     }

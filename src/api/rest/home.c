@@ -16,8 +16,8 @@ bool rest_needs_home_region(const struct rest_call *c)
     if (c->secret) /* each region seals and unseals itself */
         return c->secret->verb == SECRET_ROTATE_ROOT ||
                (c->secret->verb != SECRET_STATUS && c->secret->verb < SECRET_INIT);
-    /* Certificates and join tokens are issued locally, so only the other administrative mesh
-     * requests go to the home region. */
+    /* Administrative mesh requests go to the home region, except that each region issues its own
+     * certificates and join tokens. */
     if (c->mesh)
         return c->mesh->verb >= MESH_INIT && c->mesh->verb != MESH_ADMIT && !c->mesh->local;
     if (c->change) /* the service registry is local to each region */
@@ -72,7 +72,7 @@ static enum err draft_by_edit(const struct draft_request *d, const struct kv *kv
  * revision, a time is valid in every region. Returns 0 if the history yields no such time. */
 static int64_t time_of_revision(const struct change_set *c, const struct kv *kv)
 {
-    enum { VERSIONS_MAX = 100 }; /* versions examined per key */
+    enum { VERSIONS_MAX = 100 }; /* maximum number of versions examined per key */
     const struct kv_version *v[VERSIONS_MAX];
     int64_t before = 0, after = INT64_MAX;
     for (size_t i = 0; i < c->n_keys; i++) {

@@ -1,6 +1,6 @@
-/* Gives all lists one shape and one way of paging. If a request has ?page_size= or ?page_token=,
- * its query is translated to the route's own parameters, and the route's response to "items" and
- * "next_page_token". Other requests are not touched. */
+/* Gives all REST lists the same response format and pagination. This applies only to requests with
+ * ?page_size= or ?page_token=. Those parameters are translated to the route's own, and the route's
+ * response is rewritten to the fields "items" and "next_page_token". */
 #include "api/rest/rest_int.h"
 #include "api/rest/admin/region.h"
 #include "base/text.h"
@@ -20,7 +20,8 @@ struct rest_page {
     const struct list *list;
     size_t size;
     bool has_after;
-    struct span after; /* the decoded token: a key, or the route's own cursor */
+    /* The decoded page token: the previous page's last key, or the route's own cursor. */
+    struct span after;
 };
 
 /* ---- the request ---- */
@@ -105,7 +106,8 @@ static struct span inside(struct span json, uint8_t bracket)
                                                     : SPAN_NONE;
 }
 
-/* Removes the first name or value from *rest, and the comma or colon after it. */
+/* Consumes and returns the first JSON field name or value in *rest. Also consumes the comma or
+ * colon after it. */
 static struct span take_value(struct span *rest)
 {
     size_t i = 0, depth = 0;
@@ -167,8 +169,9 @@ static struct span key_of(struct span item, const char *fields, struct arena *ar
     return ARENA_JOIN(arena, first, SPAN("\0"), second);
 }
 
-/* Fills `out` with the first page->size + 1 items after the token, in the order of their keys, and
- * returns their number. */
+/* Fills `out` with the items of the JSON array that follow the page token, sorted by key, and
+ * returns their number. It selects up to page->size + 1 items; the extra one shows that another
+ * page follows. */
 static size_t select_items(const struct rest_page *page, struct span array, struct arena *arena,
                            struct item *out)
 {
@@ -204,7 +207,8 @@ static struct span encode_token(struct span position, struct arena *arena)
     return arena_take(arena, &b);
 }
 
-/* Writes the field "items". Returns the token of the next page if it has left items out. */
+/* Writes one page of `array` as the field "items". Returns the next page token if more items of the
+ * array follow, and otherwise an empty span. */
 static struct span write_items(struct jsonw *w, const struct rest_page *page, struct span array,
                                struct arena *arena)
 {

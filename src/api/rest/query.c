@@ -123,7 +123,8 @@ static enum err parse_query_param(void *context, struct span name, struct span v
     return ERR_OK;
 }
 
-/* Rejects a parameter that looks like a condition or scope of a write but would be ignored. */
+/* Rejects query parameters that this write does not support, but that the client may expect to
+ * restrict it, such as ?revision= or ?prefix=. */
 static enum err check_write(const struct rest_call *c, const struct query *q, const char **detail)
 {
     bool rule = c->route == ROUTE_SCHEMA || c->route == ROUTE_GUARD;

@@ -8,7 +8,8 @@
 #include "base/format.h"
 #include "wire/jdoc/jdoc.h"
 
-enum { IF_MATCH = 1, STALE = 2, HOT = 4, EVENTS = 8 }; /* the options in route.def */
+/* Flags for the options column of route.def. */
+enum { IF_MATCH = 1, STALE = 2, HOT = 4, EVENTS = 8 };
 
 static const struct route {
     const char *methods, *path;
@@ -48,7 +49,8 @@ bool rest_handles_path(struct span path)
            span_starts(path, SPAN("/spring/"));
 }
 
-/* Returns the matching route with the shortest path parameter, or -1 if none matches. */
+/* Returns the route that matches the path, or -1, and sets *part to its path parameter. If several
+ * routes match, the one with the shortest parameter wins, because it is the most specific. */
 static int route_of(struct span path, struct span *part)
 {
     int found = -1;
@@ -91,9 +93,9 @@ static enum err reject_preconditions(const struct http_request *http, const char
     return http_header_find(http, "if-none-match", &value) ? ERR_BAD_REQUEST : ERR_OK;
 }
 
-/* Rejects "dry_run" in the body; it is a query parameter. Some routes skip unknown fields or the
- * whole body, and would write anyway. A body that is the user's own document may have such a
- * field. */
+/* Rejects "dry_run" as a field of the body, because it works only as a query parameter. Some routes
+ * ignore unknown fields or the whole body, and would perform the write. A body that holds the
+ * user's own data, such as a config value, is not checked. */
 static enum err check_body_dry_run(const struct http_request *http, const struct rest_call *c,
                                    struct arena *arena, const char **detail)
 {
@@ -214,7 +216,8 @@ bool query_remove_param(struct span *query, const char *name, struct arena *aren
     return false;
 }
 
-/* True for the reads whose parsers leave every consistency level to apply_consistency. */
+/* True for a read whose route does not parse ?consistency= itself. apply_consistency then handles
+ * all values of that parameter. */
 static bool has_common_consistency(const struct rest_call *c)
 {
     bool flags = c->route == ROUTE_FLAGS || c->route == ROUTE_FLAG ||
@@ -223,8 +226,9 @@ static bool has_common_consistency(const struct rest_call *c)
            !c->deletes;
 }
 
-/* Parses and removes the query parameters that are common to all routes. The consistency values
- * "linearizable" and "serializable" stay in the query of routes that parse or refuse them. */
+/* Parses and removes the query parameters that are common to all routes. ?consistency=linearizable
+ * and ?consistency=serializable are left in the query if the route's own parser accepts or rejects
+ * them. */
 static enum err extract_common_params(struct http_request *http, struct arena *arena,
                                       struct rest_call *out, const char **detail)
 {

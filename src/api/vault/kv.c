@@ -26,7 +26,8 @@ static const char *parse_options(json_t *given, struct arena *arena, struct secr
     const char *cas = jsonr_get_string(options, "cas");
     if (!options)
         return arena_format(arena, "options.%s", why);
-    /* A null "cas" means no check, because existing clients may send it. */
+    /* Treat "cas": null as no check-and-set rather than as an error, because existing clients may
+     * send it. */
     a->has_check = vault_has_field(options, "cas");
     if (a->has_check && !number_read(span_text(cas + (cas[0] == '-')), &a->check))
         why = "error parsing check-and-set parameter";

@@ -4,8 +4,8 @@
 #include "base/hash.h"
 
 enum {
-    /* All of a client's calls stay in its own zone while at least 1 / 1.4 (71%) of that zone's
-     * instances are healthy. */
+    /* The overprovisioning factor, as in Envoy. All of a client's calls stay in its own zone while
+     * at least 100/140 (71%) of that zone's instances are healthy. */
     OVERPROVISION_PERCENT = 140,
     WEIGHT_PER_PERCENT = 10000,
 };
@@ -25,7 +25,7 @@ struct selection {
     const struct xds_instance **items;
     size_t n;
     uint64_t weights[2];   /* total weight in [0] other zones and [1] the client's zone */
-    uint64_t home_percent; /* percentage of calls for the client's zone */
+    uint64_t home_percent; /* percentage of the client's calls that should stay in its own zone */
 };
 
 static uint16_t port_of(const struct selection *c, const struct xds_instance *i)

@@ -185,8 +185,9 @@ static struct span inbound_http(struct xds_builder *m, uint32_t connection_ms)
     return http_filter(m, SPAN(XDS_INBOUND), more);
 }
 
-/* Builds the inbound filter chain. connection_ms limits the age of a connection: Envoy verifies a
- * certificate only at the start, so a revoked one works until the connection ends. */
+/* Builds the inbound filter chain. It limits the age of a connection to connection_ms, because
+ * Envoy verifies a certificate only during the handshake. A revoked certificate keeps working until
+ * the connection ends. */
 static struct span inbound_chain(struct xds_builder *m)
 {
     struct arena *a = m->arena;

@@ -3,7 +3,7 @@
 #include "api/xds/field.h"
 #include "wire/protobuf/protobuf.h"
 
-enum { HEAD_MAX = 16 }; /* a tag and a varint */
+enum { HEAD_MAX = 16 }; /* space for a protobuf field's tag and one varint */
 
 struct span xds_encode_nested_field(struct arena *a, uint32_t number, const struct span *parts,
                                     size_t n)

@@ -35,7 +35,7 @@ struct xds_list {
 void xds_list_append(struct arena *a, struct xds_list *list, struct span item);
 
 struct xds_request {
-    enum xds_type type; /* XDS_TYPES for an unknown type */
+    enum xds_type type; /* the requested resource type; XDS_TYPES if it is unknown */
     struct span node, nonce;
     struct xds_list names; /* in delta mode, the names to subscribe to */
     /* Only in delta mode: the names to unsubscribe from, and the client's initial (name, version)

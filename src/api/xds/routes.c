@@ -101,7 +101,8 @@ static struct span action(struct xds_builder *m, const struct xds_service *v,
 
 /* Builds a service's virtual host. `more` holds its domains, and any routes that precede the
  * service's own. The header XDS_UNREACHED, which tells Envoy that a retry is safe, is stripped from
- * responses. Otherwise an application could pass it on, and make its own callers retry. */
+ * responses. Otherwise an application could copy the header into its own response, and its callers
+ * would retry a request that it has already processed. */
 static struct span virtual_host(struct xds_builder *m, struct mesh_name name, struct span more)
 {
     struct arena *a = m->arena;

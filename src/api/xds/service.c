@@ -147,8 +147,9 @@ static void read_record(const struct catalog_instance *i, const struct map *befo
             out->mesh_port = (uint16_t)port;
 }
 
-/* Gets an instance's IP address. A host name is resolved here, because sending it would make
- * clients reject all endpoints of the service. Returns false if the instance has no address. */
+/* Gets an instance's IP address, resolving its host name if necessary. xDS clients would reject all
+ * endpoints of the service if one of them were a host name. Returns false if the instance has no
+ * address. */
 static bool resolve_address(struct xds_service *v, const struct xds_view *world,
                             const struct catalog_instance *i, struct arena *scratch,
                             struct catalog_address *out)

@@ -91,13 +91,15 @@ static void drop_unused(struct xds_session *s)
 
 /* ---- one response ---- */
 
-/* Selecting endpoints examines all instances of the service, even if it selects none. */
+/* Once this many instances have been examined for one endpoints response, the remaining services go
+ * into the next response. The size limit alone would not bound the work, because all instances of a
+ * service are examined even if none is sent. */
 enum { RESPONSE_INSTANCES_MAX = 500000 };
 
 struct response {
     struct xds_list fields;
     size_t bytes;     /* total size of the resources built for this response */
-    size_t instances; /* total number of instances of their services */
+    size_t instances; /* total number of instances in the services that this response covers */
     bool news;
 };
 

@@ -27,7 +27,8 @@ enum {
 struct xds_source {
     struct span key; /* the config's key; empty if the defaults apply */
     int64_t version;
-    struct span text; /* points into the store; empty if no version is valid */
+    /* The config's value, pointing into the store; empty if no version is valid. */
+    struct span text;
 };
 /* Loads the service's effective traffic config. If the stored config bypassed validation and is
  * invalid, its last valid version is used, or else the defaults. */
@@ -57,8 +58,8 @@ struct xds_view {
 
 struct xds *xds_open(struct alloc *alloc);
 void xds_close(struct xds *x); /* close all sessions first */
-/* Marks a service's instances, or its configs, as changed. Returns false if no client uses the
- * service. */
+/* Marks a service's instances as changed, and also its mesh configs if `config` is set. Returns
+ * false if no client uses the service. */
 bool xds_invalidate_service(struct xds *x, struct mesh_name name, bool config);
 void xds_invalidate_all(struct xds *x);
 void xds_invalidate_hosts(struct xds *x); /* Makes services with host names resolve them again. */
@@ -95,7 +96,7 @@ struct xds_client {
     /* The client's own service, from node.cluster; "default/unnamed" if that is not a valid
      * name. */
     struct mesh_name name;
-    bool grpc; /* gRPC supports only a subset of Envoy's features */
+    bool grpc; /* true if the client is gRPC, which supports only a subset of Envoy's features */
     /* The remaining fields come from node.metadata.confman in the client's first request. */
     bool identity; /* the client has a mesh certificate */
     /* The "IP:PORT" addresses of the application, the inbound listener and the HTTP proxy

@@ -64,7 +64,9 @@ struct xds {
     struct alloc *alloc;
     struct tree services;
     struct arena scratch;
-    uint64_t touches, epoch, facts; /* epoch counts the calls of xds_invalidate_permissions */
+    /* Change counters. `touches` counts invalidations of any kind, and `epoch` only those of
+     * permissions. `facts` is the value of xds_status_change_counter. */
+    uint64_t touches, epoch, facts;
 };
 
 struct xds_service *xds_acquire_service(struct xds *x, struct span name);
@@ -113,7 +115,7 @@ struct xds_session {
     struct arena memory;
     struct xds_client client;
     struct xds_watch watches[XDS_SERVED];
-    struct map use_of; /* keyed by the service's pointer */
+    struct map use_of; /* maps a struct xds_service pointer to its entry in `uses` */
     VEC(struct xds_use *) uses;
     struct buf callers; /* the last caller report, as length-prefixed strings */
 };
@@ -140,7 +142,7 @@ struct xds_builder {
     enum xds_type type;
     /* The first service that was looked up while building the current resource. */
     struct xds_use *use;
-    int64_t config_version; /* version of the config behind the resource */
+    int64_t config_version; /* version of the mesh config from which the resource is built */
     uint64_t hash;          /* the resource's hash, if its builder already knows it */
 };
 

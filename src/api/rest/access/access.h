@@ -77,8 +77,9 @@ _Static_assert((int)REST_USER_ROLES_MAX <= (int)AUTH_GOAL_ITEMS_MAX &&
                    (int)REST_GRANTS_MAX <= (int)AUTH_GOAL_ITEMS_MAX,
                "they must fit into a goal");
 
-/* True if a revocation would have no effect: the role has no grant on exactly that prefix, and
- * keeps the permission through a grant on a wider one. */
+/* True if revoking a permission from a role would have no effect. That happens if the role has no
+ * grant on exactly the requested prefix, but has the permission through a grant on a wider
+ * prefix. */
 bool access_revocation_is_ineffective(const struct access_request *a, const struct auth *auth,
                                       struct arena *arena);
 /* Call after an ACCESS_ROLE_REVOKE. Returns a warning if the role still has one of the revoked

@@ -32,12 +32,12 @@ struct can_i_result {
     const char *remedy; /* NULL if allowed */
 };
 
-/* Builds and parses the REST request that the verb stands for: a read, put or delete of a config or
- * flag, or a schema change for "admin". A put gets a placeholder value. Returns the errors of
- * rest_parse_request. */
+/* Builds and parses a sample REST request for `verb`, so that its permissions can be checked. The
+ * request reads, puts or deletes a config or flag; for "admin" it changes a schema. A put gets a
+ * placeholder value. Returns the errors of rest_parse_request. */
 enum err can_i_parse_request(const struct can_i_query *q, const char *verb, struct arena *arena,
                              struct rest_call *out, const char **detail) MUST_CHECK;
-/* Formats names as "a", "b". */
+/* Returns the names in double quotes and separated by commas, for use in a message. */
 const char *can_i_quote_names(const struct span *names, size_t n, struct arena *arena);
 void can_i_encode_response(const struct can_i_query *q, const struct can_i_result *r,
                            struct arena *arena, struct http_answer *out);

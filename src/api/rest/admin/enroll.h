@@ -23,7 +23,9 @@ struct enroll_request {
     struct span certificate, key; /* a CA that the operator supplies */
     struct span token_id;
     int64_t uses, ttl_s;
-    struct span region, this_region; /* for a join token that admits a region */
+    /* For a join token that admits a region: the name of the new region, and the region name of
+     * this cluster. */
+    struct span region, this_region;
     struct span token, csr, name, host, replace;
     int64_t peer_port;
     bool own_seal; /* the joining machine has its own seal settings, and needs no key */

@@ -91,7 +91,7 @@ bool query_remove_param(struct span *query, const char *name, struct arena *aren
 
 #define SESSION_HEADER "x-confman-session"
 #define REGION_HEADER "x-confman-region"
-enum { SESSION_BYTES_MAX = 16 << 10 }; /* total size of the tokens in a request */
+enum { SESSION_BYTES_MAX = 16 << 10 }; /* maximum total size of the session tokens in a request */
 
 /* The replication position that a client has seen in one replication group, and the region that
  * issued the token. */

@@ -40,7 +40,8 @@ static enum err parse_param(void *context, struct span name, struct span value)
     return ERR_OK;
 }
 
-/* Narrows the search to the kinds that a parameter applies to. */
+/* Restricts the search to the result kinds from `first` to `last`. Used for query parameters that
+ * apply only to some kinds. */
 static void narrow(struct search_query *q, enum search_kind first, enum search_kind last)
 {
     q->first = first > q->first ? first : q->first;

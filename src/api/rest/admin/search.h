@@ -18,7 +18,8 @@ struct search_query {
     struct span text;  /* empty matches everything */
     struct span scope; /* the environment or namespace; empty for all */
     enum search_kind first, last;
-    /* Where to resume within the first kind that is searched; empty to start at its beginning. */
+    /* The position after which the search resumes, among the results of the kind `first`. Empty to
+     * start at the beginning. */
     struct span after;
     bool unhealthy; /* only services with an instance that is critical or has a warning */
     int64_t limit;
@@ -33,7 +34,7 @@ struct search_item {
     struct span tags[SEARCH_TAGS_MAX];
     size_t n_tags;
     bool more_tags;
-    bool deleted;        /* the newest version of a secret cannot be read */
+    bool deleted;        /* true if the secret's newest version is deleted or destroyed */
     struct span address; /* if a service matched by an instance's address, that address */
     size_t instances[CATALOG_STATUSES]; /* a service's instance counts, by status */
 };

@@ -65,8 +65,8 @@ static enum err parse_query_param(void *context, struct span name, struct span v
 
 /* ---- bodies ---- */
 
-/* Parses a request to start a rollout. The fields of the rollout's plan are parsed later, when the
- * store is available, because stored guards can supply them. */
+/* Parses a request to start a rollout. The rollout's plan is parsed later, when the store is
+ * available, because fields of the plan can also come from stored guards. */
 static enum err read_start(struct request_parser *a, const struct jdoc *body, struct arena *arena)
 {
     struct rollout_start *s = &a->ask->start;

@@ -185,7 +185,8 @@ static void write_event(struct jsonw *w, const struct timeline_change *c, size_t
     jsonw_object_end(w);
 }
 
-/* Returns how many of the leading changes form one event. */
+/* Returns how many changes at the start of `c` belong to one timeline event, because they have the
+ * same revision and time. The result is at least 1. */
 static size_t event_size(const struct timeline_change *c, size_t left)
 {
     size_t n = 1;

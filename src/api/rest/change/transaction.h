@@ -1,4 +1,5 @@
-/* transaction: changes of several keys: transactions, imports, rollbacks, drafts and batches. */
+/* transaction: REST requests that change several keys, namely transactions, imports, rollbacks,
+ * drafts and batches. */
 #pragma once
 #include "api/rest/rest.h"
 

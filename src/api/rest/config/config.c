@@ -70,9 +70,9 @@ size_t rest_load_environment_chain(struct rest_call *c, const struct kv *kv, str
     return c->own ? 1 : environment_load_ancestry(kv, c->environment, c->revision, arena, c->chain);
 }
 
-/* Reads from the nearest environment that has the config. If none has it, reads from the requested
- * environment, so that the result is "not found". If an environment's history at that revision is
- * compacted, the read fails as compacted. */
+/* Plans the read of a config from the first environment in the inheritance chain that has it. If
+ * none has it, the requested environment is read, so that the result is "not found". The read fails
+ * with ERR_COMPACTED if an environment's history at the requested revision is compacted. */
 enum err rest_plan_config(struct rest_call *c, const struct kv *kv, struct arena *arena,
                           const char **detail)
 {

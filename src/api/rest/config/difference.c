@@ -70,7 +70,8 @@ void change_write_diff(struct jsonw *w, const struct change_side *from,
         buf_close(&b);
         return;
     }
-    /* A tree is many times larger than its text, so it is kept out of the request's arena. */
+    /* Parsed JSON is many times larger than its text, so use a temporary arena instead of the
+     * request's arena. */
     struct arena scratch;
     arena_open(&scratch, arena->alloc);
     const struct jdoc *a = tree_of(from, &scratch), *b = tree_of(to, &scratch);

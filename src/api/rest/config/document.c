@@ -10,7 +10,8 @@
 #include "wire/dotenv/dotenv.h"
 #include "wire/properties/properties.h"
 
-/* Flattening repeats a name for every value below it, so a small config can make a large file. */
+/* Maximum size of a properties file. Each nested value repeats its parents' names, so even a small
+ * config can produce a large file. */
 enum { PROPERTIES_BYTES_MAX = 32 << 20 };
 
 static const struct {
@@ -168,7 +169,8 @@ static size_t count_values(const struct jdoc *v)
     return n;
 }
 
-/* Returns NULL after an error. Binary values are written as in a JSON export. */
+/* Converts a config's value to a JSON tree. A binary value becomes {"$bytes": BASE64}, as in a JSON
+ * export. Returns NULL after an error. */
 static struct jdoc *parse_value(struct writer *w, const struct document_config *c)
 {
     struct jdoc *v = ARENA_NEW(w->arena, struct jdoc);
@@ -201,7 +203,8 @@ static struct span segment_at(const struct document_config *c, size_t offset)
     return slash ? span_of(rest.data, (size_t)(slash - rest.data)) : rest;
 }
 
-/* The configs from `first` up to `end`, whose keys are the same in their first `offset` bytes. */
+/* A range of the sorted configs, from index `first` up to `end`, whose keys share a prefix of
+ * `offset` bytes. */
 struct folder {
     size_t first, end, offset;
 };

@@ -26,11 +26,13 @@ enum err rest_export_write_page(struct rest_export *x, const struct kv *kv, stru
  * ERR_ANSWER_TOO_LARGE. */
 enum err rest_export_append_page(struct rest_export *x, const struct kv *kv, struct arena *arena,
                                  struct buf *file, bool *over) MUST_CHECK;
-/* Returns the encoder of a costly value that ended the last page, or NULL. Its output must be
- * passed to rest_export_add_encoded before the next page. */
+/* A page of an export ends early at a value that is costly to encode. Returns the encoder for that
+ * value, or NULL if there is none. The caller must run it, and pass its output to
+ * rest_export_add_encoded before the next page. */
 struct encoder *rest_export_take_encoder(struct rest_export *x);
 void rest_export_add_encoded(struct rest_export *x, struct span text);
-/* True if all pages so far have cost less than one full page. */
+/* True if the export's total work so far is below the limit for one page, and no costly value is
+ * waiting to be encoded. */
 bool rest_export_is_small(const struct rest_export *x);
 /* Returns the message for the export's last error, or NULL. */
 const char *rest_export_error_message(const struct rest_export *x);

@@ -73,8 +73,8 @@ void rest_write_rollout_fields(struct jsonw *w, struct rollout_mark mark)
     }
 }
 
-/* Writes a JSON field that is not the first in its object. `name` must be a literal that needs no
- * escaping. Not scanning the names speeds up long lists. */
+/* Writes a JSON field that is not the first in its object. `name` must be a string literal that
+ * needs no escaping. It is copied unchecked, which speeds up long lists. */
 #define PUT(w, name, write, value)                                                                 \
     (buf_span((w)->out, SPAN(",\"" name "\":")), (w)->comma = false, write(w, value))
 

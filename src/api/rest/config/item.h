@@ -8,8 +8,8 @@ struct config_item {
     struct span environment; /* the requested environment, or empty */
     struct span value;
     bool secret; /* true if resolving the config's references read a secret */
-    /* A hash of the config without the values of its secrets. It is set only in a list, for a
-     * config that refers to a secret; otherwise NULL. */
+    /* A hash of the config's text before secrets are substituted into it. It is set only in a list
+     * response, for a config that refers to a secret; otherwise NULL. */
     const char *template_hash;
     const char *unresolved; /* why resolving its references failed, or NULL */
     int64_t revision, updated_ms, created_ms;
@@ -27,8 +27,8 @@ void config_item_load(const struct kv *kv, const struct rollout_view *view,
 void config_item_load_value(const struct rollout_view *view, const struct kv_version *v,
                             struct span environment, struct config_item *out);
 void config_item_load_history(const struct kv *kv, struct config_item *item);
-/* Resolves the references of a loaded item. After an error it keeps the value as written, and
- * `unresolved` has the reason. */
+/* Resolves the references in a loaded config's value. On error, the value is left unchanged, and
+ * item->unresolved holds the reason. */
 enum err config_item_resolve_references(struct resolving *r, struct config_item *item) MUST_CHECK;
 void config_item_encode(struct jsonw *w, const struct config_item *item);
 /* Calls config_item_load and then config_item_encode. */

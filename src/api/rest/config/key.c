@@ -13,9 +13,9 @@
 
 /* ---- versions ---- */
 
-/* For a key that several regions write, rest_key_version returns count * DIGESTS + hash % DIGESTS,
- * where the write count wraps after COUNTS. The result stays below 2^53, so that it is exact in
- * JavaScript. */
+/* For a key that several regions can write, the REST version combines the key's write count with a
+ * hash of its value: count * DIGESTS + hash % DIGESTS. The count wraps after COUNTS, so that the
+ * result stays below 2^53 and is exact in JavaScript. */
 enum { DIGESTS = 10000000, COUNTS = 900000000 };
 
 static bool has_many_writers(const struct rest_call *c, struct span key)
@@ -36,8 +36,9 @@ int64_t rest_key_version(const struct rest_call *c, const struct kv_version *v)
     return (1 + (kv_version(v) - 1) % COUNTS) * DIGESTS + (int64_t)(hash % DIGESTS);
 }
 
-/* A recreated key starts at version 1 again, so a client may hold the same ETag for an older value.
- * The earlier versions are visible only until they are compacted. */
+/* True if a client may hold this version's ETag for an older value, because the key was deleted and
+ * recreated and so started at version 1 again. That can be detected only until the earlier versions
+ * are compacted. */
 static bool version_may_repeat(const struct rest_call *c, const struct kv *kv,
                                const struct kv_version *v)
 {
@@ -86,8 +87,8 @@ static const char *key_error(struct span key)
     return utf8_valid(key) ? NULL : "the key is not UTF-8: /v3/kv takes any bytes";
 }
 
-/* Parses a lease ID: hexadecimal as the CLI prints it or, beyond 16 digits, decimal as in
- * /v3/lease. */
+/* Parses a lease ID. Up to 16 digits are read as hexadecimal, which the CLI prints. Longer IDs are
+ * read as decimal, which /v3/lease uses. */
 static bool lease_read(struct span s, int64_t *out)
 {
     uint64_t id;

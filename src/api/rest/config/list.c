@@ -13,8 +13,9 @@ enum err rest_read_configs(const struct http_request *http, struct arena *arena,
         e = rest_parse_client_labels(http, arena, c, detail);
     if (e != ERR_OK)
         return e;
-    /* Never filter a list with resolved references by permissions. Applications load their
-     * configuration from it, so it must be complete. */
+    /* A list may leave out the configs that the caller cannot read, unless it resolves references
+     * or a client library requests it. Applications load their configuration from such lists, so
+     * those must be complete. */
     if (c->route == ROUTE_CONFIG_LIST && !c->resolve)
         c->filterable = !rest_is_client_library_request(http);
     if (c->route == ROUTE_CONFIG_LIST)
@@ -64,7 +65,8 @@ enum err rest_plan_configs(struct rest_call *c, const struct kv *kv, struct aren
     for (size_t i = 0; i < c->levels; i++) {
         ops[i].type = KV_OP_RANGE;
         ops[i].range = list_of(c, c->chain[i], arena);
-        ops[i].range.limit += merges; /* one extra item shows whether more follow */
+        /* When merging, read one extra item to detect whether another page follows. */
+        ops[i].range.limit += merges;
         ops[i].range.limit += (int64_t)rollout_count_staged_deletes(view);
     }
     if (!merges) {
@@ -114,7 +116,8 @@ void configs_merge_inherited(const struct kv_txn_result *t, size_t limit, struct
         out->more = out->more || t->ops[i].range.more;
 }
 
-/* Removes the configs that a rollout creates and the caller may not read. */
+/* Removes the configs that the caller may not read from `r`. This is needed for the new configs
+ * that a rollout adds to the list. */
 static void drop_unreadable(const struct rest_call *call, const struct rollout_view *view,
                             struct kv_range_result *r)
 {
@@ -166,9 +169,10 @@ struct list_failure {
     const char *detail;
 };
 
-/* Fills in the items and sets page->n. Returns true if they contain a secret. If an external Vault
- * fails, the whole list fails, so that clients keep their current values. Other unresolved
- * references fail the list only if its format cannot report an error per item. */
+/* Loads the configs of `range` into page->items, and sets page->n. Returns true if they contain a
+ * secret. If an external Vault fails, the whole list fails, so that clients keep their current
+ * values. Other unresolved references fail the list only if the response format cannot report an
+ * error per item. */
 static bool items_gather(const struct rest_call *call, const struct kv *kv,
                          const struct rollout_view *view, const struct kv_range_result *range,
                          struct arena *arena, struct config_items *page,

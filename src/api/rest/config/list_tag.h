@@ -15,7 +15,10 @@ struct config_list_body {
 };
 
 struct config_list_tags {
-    struct siphash_key key;                         /* random, and known only to this process */
-    struct config_list_tag slots[CONFIG_LIST_TAGS]; /* a new entry replaces the one in its slot */
+    /* Key for hashing configs that contain secrets. It is random, and known only to this
+     * process. */
+    struct siphash_key key;
+    /* Cached ETags; on a collision, the new entry replaces the old one. */
+    struct config_list_tag slots[CONFIG_LIST_TAGS];
     struct config_list_body bodies[CONFIG_LIST_BODIES];
 };

@@ -2,10 +2,10 @@
  * spring-cloud-config-server. /spring/{application}/{profiles}[/{label}] returns property sources.
  * /spring[/{label}]/{application}-{profiles}.yml and the other file formats merge them.
  *
- * A profile is an environment, and an application is the first segment of a key: shop/db/url is the
- * property db.url of "shop". A property source holds one application's own configs in one
- * environment, like a file in Spring's repository. The config "@on-profile" (NUMBERS) can split it
- * into several sources. */
+ * A Spring profile maps to an environment, and an application to the first segment of a key:
+ * shop/db/url is the property db.url of "shop". A property source holds one application's own
+ * configs in one environment, like a file in Spring's repository. Configs that were imported from a
+ * multi-document file can be split over several property sources; see NUMBERS. */
 #include "api/rest/config/spring_int.h"
 #include "api/rest/rest_int.h"
 #include "base/check.h"
@@ -17,9 +17,9 @@
 #define BASE "default"
 /* Key of a helper config that `import spring` stores for an application. A Spring file such as
  * application.yml can contain several documents, some of which apply only to certain profiles (an
- * on-profile condition). In that case this config maps each property to the number of the document
- * that set it, which preserves the documents' precedence. Files with a profile in their name are
- * not covered. */
+ * on-profile condition). The helper config maps each property to the number of the document that
+ * set it, which preserves the documents' precedence. It does not list the properties of files with
+ * a profile in their name, such as application-prod.yml. */
 #define NUMBERS "@on-profile"
 
 enum {
@@ -31,8 +31,8 @@ enum {
 };
 
 struct spring_ask {
-    struct span name, label; /* as given in the path */
-    struct span branch;      /* "@LABEL/" if the label is a branch, else empty */
+    struct span name, label; /* the {application} and {label} segments of the request path */
+    struct span branch; /* the key prefix "@LABEL/" if the label names a branch; otherwise empty */
     enum spring_format format;
     bool placeholders; /* true to replace Spring's ${...} placeholders in a merged file */
     /* The requested applications and profiles, in the request's order. The properties of later ones
@@ -101,8 +101,8 @@ static bool parse_names(struct span list, struct span *out, size_t *n, size_t ma
     return true;
 }
 
-/* Parses the label. Git's default branch names select the latest revision, so that existing client
- * settings keep working. */
+/* Parses Spring's label, which is a revision number or a branch name. "main" and "master" select
+ * the latest revision, so that clients configured for a Git repository keep working. */
 static void parse_label(struct spring_ask *a, struct arena *arena, int64_t *revision)
 {
     int64_t number;
@@ -112,7 +112,8 @@ static void parse_label(struct spring_ask *a, struct arena *arena, int64_t *revi
         a->branch = ARENA_JOIN(arena, SPAN("@"), a->label, SPAN("/"));
 }
 
-/* Splits APPLICATION-PROFILES.EXTENSION at its last hyphen. Returns false for any other name. */
+/* Parses a file name of the form APPLICATION-PROFILES.EXTENSION, splitting it at the last hyphen.
+ * Returns false if the extension is not supported. */
 static bool parse_file_name(struct span file, struct spring_ask *a, struct span *profiles)
 {
     static const struct {
@@ -295,17 +296,17 @@ enum err rest_plan_spring(struct rest_call *c, const struct kv *kv, struct arena
 
 /* ---- properties ---- */
 
-/* One property source in the response to Spring. In this file a "source" is the set of configs read
- * for one application and environment, and a part holds all or some of them. */
+/* A part is one element of "propertySources" in the response. It holds all or some of the configs
+ * of one "source", which in this file means one pair of application and environment. */
 struct part {
     enum part_kind {
-        PART_MAIN, /* the properties that are in no document with an on-profile condition */
+        PART_MAIN, /* the ordinary properties, which no on-profile condition restricts */
         /* The properties of one document in a multi-document Spring file, where an on-profile
          * condition limits that document to certain profiles. */
         PART_CONDITIONAL,
-        /* Duplicates of properties from a document without an on-profile condition, for names that
-         * a document with such a condition also sets. They preserve the precedence between the two;
-         * see "conditional documents" below. */
+        /* Copies of unconditional properties whose names a conditional (on-profile) document also
+         * sets. The copies preserve the precedence between the two values; see "conditional
+         * documents" below. */
         PART_COPY,
     } kind;
     size_t source;
@@ -317,11 +318,13 @@ struct source_reader {
     const struct rest_call *call;
     struct arena *arena;
     struct resolving resolving;
-    struct kv_txn_result found; /* the configs of each source */
-    VEC(struct part) parts;     /* highest precedence first */
-    size_t n_documents;         /* number of parts that come from "@on-profile" configs */
-    const struct part *part;    /* the property source being read */
-    /* Each source's parsed "@on-profile" config, or NULL if none applies. */
+    /* The configs read from the store: one range per application and environment. */
+    struct kv_txn_result found;
+    VEC(struct part) parts;  /* highest precedence first */
+    size_t n_documents;      /* number of parts that come from "@on-profile" configs */
+    const struct part *part; /* the property source being read */
+    /* For each application and environment, its parsed "@on-profile" config (see NUMBERS), or NULL
+     * if none applies. */
     json_t *numbers[KV_OPS_MAX];
     /* The set of property names that appear in any Spring document with an on-profile condition. A
      * list item such as "x[0]" is recorded as "x". */
@@ -331,8 +334,10 @@ struct source_reader {
     /* Bytes processed to select configs and resolve references. They count against
      * SPRING_BYTES_MAX, together with the output. */
     size_t work;
-    size_t output; /* a low estimate of the output, to stop copying configs that cannot fit */
-    enum err err;  /* any error fails the whole response */
+    /* A low estimate of the response size so far. It stops the copying of configs once the response
+     * is certain to be too large. */
+    size_t output;
+    enum err err; /* any error fails the whole response */
     const char *detail;
 };
 
@@ -371,7 +376,7 @@ static bool part_holds(struct source_reader *x, const struct part *p, struct spa
 
 /* ---- sources ---- */
 
-/* Returns a config's key below its application. */
+/* Returns a config's key without the application's prefix, such as "db/url" for "shop/db/url". */
 static struct span relative_key(const struct source_reader *x, size_t source,
                                 const struct kv_version *v)
 {
@@ -405,16 +410,16 @@ static bool is_object(const struct kv_version *v)
     return v->type == KV_JSON && span_starts(json, SPAN("{"));
 }
 
-/* True if the config `v` is omitted from the response because a property source of higher
- * precedence sets the same key. Like Spring's server, confman normally sends both values and lets
- * the client choose. There are two exceptions.
+/* True if the config `v` is overridden by a property source of higher precedence, and must be
+ * omitted from the response. Like Spring's server, confman normally sends overridden values too,
+ * and lets the client choose. It omits two kinds.
  *
  * A value with references is omitted, because resolving it could fail the request or reveal a
  * secret needlessly. An inherited JSON object is omitted, because the client would merge its fields
- * into the object that should replace it. The object at the key "APPLICATION/" is still sent,
- * because it holds unrelated properties.
+ * into the object that should replace it. The object at the key "APPLICATION/" is always sent,
+ * because its fields are independent properties.
  *
- * A PART_COPY source never causes an omission, because the client may discard that source. */
+ * A PART_COPY source does not count as overriding, because the client may discard that source. */
 static bool is_left_out(struct source_reader *x, size_t source, const struct kv_version *v)
 {
     const struct spring_ask *a = x->call->spring;
@@ -453,11 +458,14 @@ static struct spring_config *copy_config(struct source_reader *x, const struct k
 {
     struct spring_config *c = ARENA_NEW(x->arena, struct spring_config);
     c->key = arena_copy(x->arena, relative_key(x, x->part->source, v));
-    /* A value that references have changed is in the arena already. */
+    /* Copy the value only if it points into the store. A value with resolved references is already
+     * in the arena. */
     c->value = value.data == kv_value(v).data ? arena_copy(x->arena, value) : value;
     c->type = v->type;
     x->response->encoder.input_bytes += c->key.len + value.len;
-    /* is_in_part has charged for the repeated copies of the object at "APPLICATION/". */
+    /* Add the config to the estimated response size. The JSON object at "APPLICATION/" is added
+     * only for PART_MAIN, because is_in_part has already counted it in x->work for the other
+     * parts. */
     if (c->key.len || x->part->kind == PART_MAIN || !is_object(v))
         x->output += c->key.len + value.len;
     if (x->response->format != SPRING_SOURCES)
@@ -500,12 +508,12 @@ static void read_configs(struct source_reader *x, const struct part *part,
 /* Returns a property source's name, such as "confman:shop-prod". Spring's client depends on the
  * name in two ways.
  *
- * It ranks the source above its local application-PROFILE.properties only if the name contains
- * "-PROFILE".
+ * First, the source overrides the client's local application-PROFILE.properties only if its name
+ * contains "-PROFILE".
  *
- * It also requests the profile "default" first, and reuses those sources in place of later ones
- * with the same name. Their references were resolved without the profiles, so the later ones get
- * the suffix " (inherited)" to keep them distinct. */
+ * Second, the client requests the profile "default" before its active profiles. If both responses
+ * have a source with the same name, it keeps the first one, whose references were resolved without
+ * the active profiles. The suffix " (inherited)" in the second response prevents that. */
 static struct span source_name(const struct spring_ask *a, size_t source, struct arena *arena)
 {
     struct span application = application_of(a, source);
@@ -522,19 +530,27 @@ static struct span source_name(const struct spring_ask *a, size_t source, struct
 
 /* ---- conditional documents ----
  *
- * Spring's server ranks the documents of files without a profile below all files with one: by
- * application, and then by position, whether or not they have a condition. But a client that first
- * requests "default" moves the documents without a condition to the end, because it has their names
- * already. To give both results, the configs of "default" stay at the end, and those that compete
- * with a conditional document are also copied to their document's position. The response for
- * "default" has empty sources with the names of these copies, which replace them there. */
+ * A file without a profile in its name, such as application.yml, can hold several documents. A
+ * conditional document is one that applies only to certain profiles (on-profile). Spring ranks the
+ * documents of such files in two ways.
+ *
+ * Spring's server puts them below all files with a profile. It orders them by application and then
+ * by position, so an unconditional document can override a conditional one.
+ *
+ * A client that requests the profile "default" first gets another order. It already has the
+ * unconditional documents from that response, recognizes them by name, and ranks them last.
+ *
+ * To reproduce both orders, the configs of "default" are sent last. Those that a conditional
+ * document also sets are sent a second time, at their own document's position (PART_COPY). The
+ * response for "default" has an empty source with the name of each copy. A client that requested
+ * "default" first keeps these empty sources, and so discards the copies. */
 
 static struct span part_name(const struct spring_ask *a, const struct part *p, struct arena *arena)
 {
     if (p->kind == PART_MAIN)
         return source_name(a, p->source, arena);
-    /* Remove hyphens, because Spring's client ranks a source higher if its name contains
-     * "-PROFILE". */
+    /* Replace hyphens with spaces. If the name contained "-PROFILE", Spring's client would give
+     * this source too high a precedence. */
     char *profile = arena_text(arena, a->environments[level_of(a, p->source)]);
     for (char *at = profile; (at = strchr(at, '-')) != NULL;)
         *at = ' ';

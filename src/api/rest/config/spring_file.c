@@ -10,7 +10,7 @@ enum { NESTING_MAX = 64 /* limits the parts of a name, and the nesting of placeh
 
 struct merging {
     const struct spring_file *file;
-    json_t *lookup;   /* every property of every source, for placeholders */
+    json_t *lookup; /* the properties of all sources, in which ${name} placeholders are looked up */
     struct span name; /* the name of the property that is being processed */
     size_t cost;
     enum err err;
@@ -78,7 +78,7 @@ void spring_set_property(json_t *source, struct span name, enum spring_kind kind
 
 /* ---- merging ---- */
 
-/* If the name continues with an index such as [12], removes it and returns true. */
+/* If *rest starts with a list index such as "[12]", consumes it, sets *index and returns true. */
 static bool take_index(struct span *rest, int64_t *index)
 {
     size_t end = 1;
@@ -204,7 +204,8 @@ static void expand_all(struct merging *m, json_t *merged)
 
 /* ---- nesting ---- */
 
-/* Returns the length of the name's first part, which ends at a dot or before an index. */
+/* Returns the length of a property name's first component, which ends before a dot or a list index
+ * such as "[0]". */
 static size_t part_len(struct span name)
 {
     size_t len = 0;
@@ -343,7 +344,7 @@ static void write_json(struct merging *m, struct jsonw *w, json_t *v)
     }
 }
 
-/* True if every YAML parser reads the text as a string without quotes. */
+/* True if the text needs no quotes in YAML, because every parser reads it as a string. */
 static bool is_plain(struct span text)
 {
     static const char *const reserved[] = { "y",   "n",    "yes",   "no",  "on",
@@ -362,8 +363,8 @@ static bool is_plain(struct span text)
     return text.len > 0;
 }
 
-/* Returns the code of the character at the start of the text if YAML does not allow it unescaped,
- * or reads it as a line break; otherwise -1. */
+/* Returns the code point of the first character of `text` if it must be escaped in YAML, and
+ * otherwise -1. Unprintable characters and line breaks must be escaped. */
 static int unprintable(struct span text)
 {
     const uint8_t *c = text.data;

@@ -1,12 +1,14 @@
-/* Fuzzes the merging of Spring's property sources. Each line is "name=value", and an empty line
- * starts the next source. Every format is refused or written, and the JSON is well formed. */
+/* Fuzzes the merging of Spring's property sources. Each input line is "name=value", and an empty
+ * line starts the next source. Writing each file format must succeed or fail with a message, and
+ * JSON output must be well formed. */
 #include "api/rest/config/spring_int.h"
 #include "base/check.h"
 #include "wire/jdoc/jdoc.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-enum { BUDGET = 64 << 10 }; /* small, so that inputs reach it quickly */
+/* A small limit on work and output, so that fuzz inputs reach it quickly. */
+enum { BUDGET = 64 << 10 };
 
 /* Removes and returns the text before the separator, or all of it. */
 static struct span cut(struct span *s, int separator)
@@ -41,7 +43,8 @@ static void write_file(json_t *sources, enum spring_format format, struct arena 
     buf_open(&out, arena->alloc);
     enum err e = spring_file_write(&file, &detail);
     CHECK(e == ERR_OK || detail);
-    /* Names that are not UTF-8 may become equal in JSON, so only ASCII is checked. */
+    /* Validate the JSON only if it is all ASCII. Two names with invalid UTF-8 may be encoded alike,
+     * which would give a duplicate field. */
     bool ascii = true;
     for (size_t i = 0; i < out.len; i++)
         ascii = ascii && out.data[i] < 0x80;

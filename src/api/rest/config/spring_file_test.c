@@ -2,8 +2,9 @@
 #include "api/rest/config/spring_int.h"
 #include "base/test.h"
 
-/* Each level of "${${${...}}}" is scanned three times. Wherever the budget ends, the scanning must
- * end too: one more scan for each nested placeholder would take an hour. */
+/* Expanding "${${${...}}}" scans each nesting level three times. The test lets the work budget run
+ * out in each of those scans, and expansion must then stop at once. One more scan for each nested
+ * placeholder would take an hour. */
 TEST(spring_file_stops_when_the_budget_ends)
 {
     enum { LEVELS = 1 << 20 };

@@ -7,12 +7,15 @@
 #include "wire/json/json.h"
 
 enum spring_format { SPRING_SOURCES, SPRING_YAML, SPRING_PROPERTIES, SPRING_JSON };
-enum spring_kind { SPRING_TEXT = 't', SPRING_LITERAL = 'l' }; /* a literal is a number or boolean */
-enum { SPRING_NODE_COST = 128 }; /* bytes charged for each value that is kept in memory */
+/* The type of a property's value: a string, or a literal (a number or boolean). */
+enum spring_kind { SPRING_TEXT = 't', SPRING_LITERAL = 'l' };
+/* Estimated bytes of memory for one value, counted against the response's size budget. */
+enum { SPRING_NODE_COST = 128 };
 /* Copies of each property name that are in memory at once while sources are merged. */
 enum { SPRING_NAME_COPIES = 4 };
-/* Limits the response size plus the work of resolving references. Flattening repeats a name for
- * every value nested under it, so a small config can produce an arbitrarily large response. */
+/* Limits the size of a response plus the bytes processed to resolve its references. Each nested
+ * value repeats its parents' names in its property name, so even a small config can produce a huge
+ * response. */
 enum { SPRING_BYTES_MAX = 64 << 20 };
 
 #define SPRING_TOO_LARGE                                                                           \
@@ -21,24 +24,31 @@ enum { SPRING_BYTES_MAX = 64 << 20 };
 
 /* ---- spring_response.c ---- */
 
-/* Selects the properties of one source. The configs of one application and environment can be split
- * over several sources, according to the Spring document that set each property. */
+/* Selects the properties that belong to one property source. If configs were imported from a
+ * multi-document Spring file, they can be split over several sources, according to the document
+ * that set each property. */
 struct spring_filter {
-    json_t *numbers; /* maps property names to the numbers of their documents; may be NULL */
-    /* The names that `document` may contain. If NULL, selects those outside all documents. */
+    /* Maps each property name to the number of the document that set it; may be NULL. */
+    json_t *numbers;
+    /* The property names that any conditional (on-profile) document sets. The filter accepts those
+     * of them that `numbers` maps to `document`. If NULL, it instead accepts the properties that
+     * have no positive document number. */
     json_t *contested;
     json_int_t document;
 };
 
 struct spring_config {
     struct spring_config *next;
-    struct span key, value; /* the key below the application, and the resolved value */
-    uint8_t type;           /* enum kv_type */
+    /* The key without the application's prefix, and the value with its references resolved. */
+    struct span key, value;
+    uint8_t type; /* enum kv_type */
 };
 
 struct spring_source {
     struct span name;
-    struct spring_filter filter; /* for the object at "APPLICATION/"; owns its references */
+    /* Selects which fields of the JSON object at the key "APPLICATION/" belong to this source.
+     * Holds a reference count on its json_t objects. */
+    struct spring_filter filter;
     struct spring_config *configs;
 };
 
@@ -46,19 +56,21 @@ struct spring_response {
     struct encoder encoder; /* must be first */
     enum spring_format format;
     bool placeholders;
-    struct span head;              /* the JSON before the field "propertySources" */
+    struct span head; /* the start of the JSON response, up to the field "propertySources" */
     struct spring_source *sources; /* highest precedence first */
     size_t n;
-    size_t work;      /* the part of SPRING_BYTES_MAX that reading has used */
-    size_t bytes_max; /* limits the body */
+    /* Bytes processed while reading the configs; they count against SPRING_BYTES_MAX. */
+    size_t work;
+    size_t bytes_max; /* maximum size of the response body */
 };
 
-/* Returns the length of a property name before its first '['. Overrides compare only that part,
- * because a list replaces another list as a whole. */
+/* Returns the length of a property name before its first '['. Only that part decides whether one
+ * property overrides another, because a list replaces another list as a whole. */
 size_t spring_root_len(struct span name);
 /* Converts a config key to a property name, stores it in `name` and returns it. */
 struct span spring_set_name(struct buf *name, struct span key);
-/* Adds the cost of the lookup to *work. */
+/* True if the filter selects the property `name`. Adds the cost of the lookup, in bytes, to
+ * *work. */
 bool spring_filter_accepts(struct spring_filter f, struct span name, size_t *work);
 struct encoded spring_response_encode(const struct encoder *e, size_t budget, struct arena *arena);
 void spring_response_close(struct encoder *e);
@@ -69,7 +81,7 @@ struct spring_file {
     enum spring_format format;
     bool placeholders; /* true to replace ${name} and ${name:default} */
     json_t *sources;   /* an array of objects, with the lowest precedence first */
-    size_t budget;     /* bytes of output, memory and work that may be used */
+    size_t budget;     /* limit on the total bytes that are written, allocated and scanned */
     struct arena *arena;
     struct buf *out;
 };

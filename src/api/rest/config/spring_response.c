@@ -6,7 +6,8 @@
 #include "core/kv/kv.h"
 #include "wire/jdoc/jdoc.h"
 
-/* A lookup in an "@on-profile" config is charged this many bytes plus the length of the name. */
+/* Each lookup in spring_filter_accepts counts as this many bytes of work, plus the length of the
+ * property name. */
 enum { LOOKUP_COST = 32 };
 
 size_t spring_root_len(struct span name)
@@ -42,9 +43,11 @@ struct property_writer {
     struct arena *arena;
     struct spring_filter filter;
     struct jsonw w;
-    json_t *source;      /* collects the properties for a merged file; NULL if they go to w */
-    struct buf name;     /* name of the current property */
-    size_t work, budget; /* the work and the output together must fit the budget */
+    json_t *source;  /* collects the properties for a merged file; NULL if they go to w */
+    struct buf name; /* name of the current property */
+    /* `work` counts the bytes processed. Together with the output size, it must not exceed
+     * `budget`. */
+    size_t work, budget;
     enum err err;
     const char *detail;
 };
@@ -100,7 +103,8 @@ static void write_flattened(struct property_writer *x, const struct jdoc *v)
     }
 }
 
-/* Returns false if the value is too large or too deep to parse, which references can make it. */
+/* Parses a JSON value and writes it as flat properties. Returns false if it is too large or too
+ * deep to parse, which can happen after its references are resolved. */
 static bool flatten(struct property_writer *x, struct span json)
 {
     struct jdoc_fault fault;

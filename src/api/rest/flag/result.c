@@ -16,8 +16,8 @@ void flag_result_write(struct jsonw *w, struct span name, const struct flag_resu
         jsonw_put_string(w, "errorDetails", r->detail);
         return;
     }
-    /* Written directly for speed: names and reasons need no escaping, and a response can have
-     * 10,000 results. */
+    /* Bypass the JSON writer for speed, because a response can have 10,000 results. The field names
+     * and the reason need no escaping. */
     buf_span(w->out, SPAN(",\"reason\":\""));
     buf_text(w->out, flag_reason_text(r->reason));
     buf_span(w->out, r->value.len ? SPAN("\",\"value\":") : SPAN("\""));

@@ -31,7 +31,8 @@ struct push_message {
     bool has_id, has_revision, has_runs, own;
     uint8_t topic; /* enum push_topic */
     uint8_t kind;  /* enum delivery_kind */
-    bool has_text; /* for PUSH_OF_DELIVERIES: true if filtered by `kind` and `text` */
+    /* For PUSH_OF_DELIVERIES: true to report only the deliveries that match `kind` and `text`. */
+    bool has_text;
     int64_t id, revision, runs;
     struct span environment; /* the environment that a subscribe message names */
     struct span text;        /* the config key, key prefix or flag prefix to subscribe to */
@@ -39,9 +40,9 @@ struct push_message {
     struct span instance;    /* identifies one process of the application, from the hello message */
     struct span labels;      /* the client's labels as a JSON object, from the hello message */
     bool waves;              /* true if the client takes part in the waves of rollouts */
-    /* True if the client has read its configs at `revision` with the same labels as on this
-     * connection. Labels decide which rollout values a client gets, so those values need not be
-     * sent again. */
+    /* True if the client read its configs at `revision` with the same labels as on this connection.
+     * Labels decide which rollout values a client gets. With the same labels it already has the
+     * right values, so they need not be sent again. */
     bool fresh;
     bool has_reads; /* true if the subscribe message has the field "reads" */
     struct span reads;
@@ -131,8 +132,9 @@ struct push_view_reader {
     void (*on_config)(void *context, const struct push_view_config *config);
 };
 /* Calls on_config for each current config of the subscription, in name order. The caller must have
- * authorized the subscription's key ranges. Fails with ERR_VIEW_TOO_LARGE, or if a problem of this
- * member keeps it from resolving a reference. *detail is then a message in the arena, or NULL. */
+ * authorized the subscription's key ranges. Returns ERR_VIEW_TOO_LARGE if a limit is exceeded, or
+ * another error if this member is temporarily unable to resolve a reference. On error, *detail is a
+ * message in the arena, or NULL. */
 enum err push_visit_configs_in_scope(const struct push_view_reader *reader, struct arena *arena,
                                      const char **detail) MUST_CHECK;
 /* Appends the entry of a "view" message for a config that is gone. */
@@ -141,8 +143,11 @@ void push_encode_deleted_config(struct span name, struct span environment, struc
 /* ---- secret_changes.c ---- */
 
 enum {
-    PUSH_NAMED_SECRETS_MAX = 100, /* entries of "uses_secrets" */
-    PUSH_STAGGER_RANGE = 1000,    /* exclusive upper limit of "stagger" in a "secrets" message */
+    /* Maximum number of secrets that a client can list in "uses_secrets". */
+    PUSH_NAMED_SECRETS_MAX = 100,
+    /* The field "stagger" of a "secrets" message is below this value. Clients derive a delay from
+     * it, so that they do not all restart at once. */
+    PUSH_STAGGER_RANGE = 1000,
 };
 
 /* Describes which secrets a subscriber uses: those that it has named, and those that its configs
@@ -152,12 +157,13 @@ struct secret_user {
     const struct kv *kv;
     const struct config_callbacks *world;
     const struct rollout_view *view;
-    const struct span *levels; /* the environments of its configs, nearest first */
+    /* The subscriber's environment, followed by those that it inherits from. */
+    const struct span *levels;
     size_t n_levels;
     struct span text; /* a prefix or, if `exact`, a key */
     bool exact;
     struct span named; /* encoded like push_message.named_secrets */
-    int64_t since;     /* the revision to compare with; above 0 */
+    int64_t since;     /* report the secrets that changed after this revision; must be above 0 */
     int64_t now_ms;
 };
 struct secret_changes {

@@ -87,8 +87,9 @@ static bool is_overridden(const struct secret_user *u, size_t level, struct span
     return false;
 }
 
-/* Finds the secrets that one config uses by resolving its references, as a read would. Secrets
- * behind a failing reference do not count, because a read would not reach them either. */
+/* Finds the secrets that one config uses by resolving its references, as a read would. Resolving
+ * stops at a reference that fails. The secrets not reached by then are ignored, because a read
+ * would not use them either. */
 static void examine_config(struct search *x, size_t level, const struct kv_version *v)
 {
     const struct secret_user *u = x->user;

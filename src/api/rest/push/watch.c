@@ -57,7 +57,8 @@ static struct span event_text(const char *type, int64_t revision, const struct k
         if (form == REST_WEBSOCKET)
             jsonw_name(&w, "item");
         else
-            b.len--, w.comma = false; /* remove the "{", because SSE sends the item unwrapped */
+            /* Remove the "{", because SSE sends the item without an enclosing object. */
+            b.len--, w.comma = false;
         if (v->tombstone) {
             struct span environment, key;
             config_split_key(kv_key(v), &environment, &key);

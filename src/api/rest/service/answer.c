@@ -158,7 +158,8 @@ static const struct catalog_check *worst_check(const struct catalog_record *r,
     return found;
 }
 
-/* Returns one sentence that explains why the instance is in or out of service. */
+/* Returns one sentence that explains why the instance does ("in") or does not ("out") get
+ * traffic. */
 static struct span explanation(struct response_writer *t, const struct catalog_instance *i,
                                const struct catalog_record *r, const struct catalog_record *host)
 {

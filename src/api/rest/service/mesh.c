@@ -113,7 +113,8 @@ static enum err parse_body(struct request_parser *r, const struct http_request *
     return e;
 }
 
-/* Normalizes a certificate serial number given in Envoy's log format or in OpenSSL's. */
+/* Converts a certificate serial number to lower-case hex without colons, so that both Envoy's log
+ * format and OpenSSL's format are accepted. */
 static enum err read_serial(struct request_parser *r)
 {
     char *digits = arena_text(r->arena, r->ask->serial);

@@ -27,7 +27,8 @@ struct mesh_rest_request {
     struct span csr, token, chain, signature; /* signature is already base64-decoded */
     struct span domain, root_key, serial;     /* serial is lower-case hex without colons */
     struct span environment, configs, secrets;
-    int64_t ttl_s, uses, version; /* version is the "after" parameter, parsed as a number */
+    /* `version` is the CA version that the client already has, from the parameter "after". */
+    int64_t ttl_s, uses, version;
     bool export_root, force;
     /* For MESH_REVOKE and MESH_RENEW: act on this region's issuing CA without involving the home
      * region. */

@@ -39,8 +39,8 @@ static uint64_t hash_of(const struct catalog_instance *i, struct arena *scratch)
     return hash;
 }
 
-/* Compares the healthy instances with those sent before, and returns how many are new or changed.
- * Both lists are in catalog order. */
+/* Compares the service's healthy instances with those last sent to the subscriber, and returns how
+ * many are new or changed. Both lists are in catalog order. */
 static size_t diff_instances(const struct catalog_service *s,
                              const struct service_sent_state *before, struct arena *scratch,
                              struct arena *arena, struct service_sent_state *now,

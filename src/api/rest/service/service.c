@@ -162,7 +162,8 @@ static bool parse_instance(struct request_parser *r, const struct jdoc *v)
     return parse_text(v, &r->ask->record.instance);
 }
 
-/* An instance id such as "default/web/10.0.0.5/web-1" is the instance's key without the prefix. */
+/* Parses an instance ID such as "default/web/10.0.0.5/web-1". It is the instance's store key
+ * without the prefix CATALOG_SERVICES. */
 static bool parse_instance_id(struct request_parser *r, const struct jdoc *v)
 {
     struct catalog_key_parts p;
@@ -322,8 +323,8 @@ enum err rest_read_register(const struct http_request *http, struct arena *arena
     enum err e = read_body(http, arena, c, SERVICE_REGISTER, detail);
     if (e != ERR_OK || c->service->record.client.len || c->service->record.instance.len)
         return e;
-    /* Store the labels "client" and "instance", by which a rollout matches a client to this
-     * instance's health. */
+    /* Copy the request's labels "client" and "instance" into the registration. A rollout uses them
+     * to find the service instance of a client, and thus the client's health. */
     e = rest_parse_client_labels(http, arena, c, detail);
     c->service->record.client = rollout_get_label(c->labels, SPAN("client"));
     c->service->record.instance = rollout_get_label(c->labels, SPAN("instance"));
@@ -444,7 +445,8 @@ static struct span concat(struct arena *arena, const char *before, struct span t
     return ARENA_JOIN(arena, span_text(before), text, span_text(behind));
 }
 
-/* Generates an ID that includes host and port, because one caller can register many hosts. */
+/* Returns the default instance ID, "NAME-HOST-PORT". It includes the host, because one caller can
+ * register instances on many hosts. */
 static struct span default_id(const struct service_request *a, struct arena *arena)
 {
     struct span host = a->record.address.len ? a->record.address : a->agent;

@@ -109,7 +109,8 @@ struct service_sent_state {
     struct sent_instance *items;
     size_t n;
     uint64_t region; /* hash of the failover region's name; 0 if the instances are local */
-    uint64_t out;    /* hash of the number of unhealthy instances in each zone */
+    /* Hash of the per-zone counts of unhealthy instances, to detect when they change. */
+    uint64_t out;
 };
 struct service_topic {
     struct span ns;                        /* the namespace, unescaped */
