@@ -21,9 +21,10 @@ TEST(err_every_row_has_a_native_text)
         const char *native = err_native_text(e);
         EXPECT(native[0] && !strstr(native, "etcdserver") && !strstr(native, "mvcc"));
         EXPECT(err_from_code(err_code(e)) == e);
-        /* The command line translates what the server has translated already. */
+        /* Translating a message twice must not change it, because the CLI translates messages that
+         * the server has already translated. */
         EXPECT(translates_to(native, native));
-        /* Two errors may share a text; the first row then stands for both. */
+        /* If two errors have the same text, err_from_text returns the first of them. */
         enum err first = err_from_text(err_text(e));
         EXPECT(first != ERR_OK && strcmp(err_text(first), err_text(e)) == 0);
         EXPECT(translates_to(err_text(e), err_native_text(first)));

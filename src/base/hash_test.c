@@ -2,8 +2,8 @@
 #include "base/hash.h"
 #include "base/test.h"
 
-/* Callers seed with a revision to detect changes, so the next value at the next revision must have
- * another hash. */
+/* Callers detect changes by hashing a value with its revision as the seed. A small change of the
+ * value and an increment of the seed must therefore not cancel each other out. */
 TEST(hash_of_short_input_differs_at_nearby_seeds)
 {
     for (size_t len = 1; len <= 17; len++)

@@ -6,7 +6,8 @@ TEST(base_quantity_durations)
 {
     static const struct {
         const char *text;
-        int64_t unit, count; /* -1: refused */
+        /* `count` is the expected result, or -1 if the text must be rejected. */
+        int64_t unit, count;
     } rows[] = {
         { "90", QUANTITY_SECOND, 90 },   { "90", QUANTITY_DAY, 90 },
         { "0", QUANTITY_MS, 0 },         { "1h30m", QUANTITY_MINUTE, 90 },
@@ -28,7 +29,7 @@ TEST(base_quantity_sizes)
 {
     static const struct {
         const char *text;
-        int64_t bytes; /* -1: refused */
+        int64_t bytes; /* the expected result, or -1 if the text must be rejected */
     } rows[] = {
         { "0", 0 },
         { "4096", 4096 },

@@ -23,7 +23,8 @@ static bool starts_list_item(const char *text)
     return len && separator_len(text + len);
 }
 
-/* Returns the length of the URL that continues at text, without the punctuation that follows it. */
+/* Returns the number of bytes from `text`, which points into a URL, to the end of that URL.
+ * Trailing punctuation is not counted. */
 static size_t url_len(const char *text)
 {
     size_t len = 0;

@@ -1,5 +1,5 @@
-/* siphash: 64-bit SipHash-2-4 (Aumasson and Bernstein, 2012) of two concatenated spans. Unlike
- * those of base/hash, its results are stable and can be stored or sent. */
+/* siphash: 64-bit SipHash-2-4 (Aumasson and Bernstein, 2012) of two concatenated spans. Its results
+ * are stable, so they can be stored or sent. The results of base/hash are not. */
 #pragma once
 #include <stdint.h>
 #include "base/span.h"
