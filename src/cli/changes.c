@@ -102,8 +102,8 @@ static void print_source(FILE *to, const json_t *side, char sign)
     buf_close(&b);
 }
 
-/* An error lists only this many inherited values per environment, so that its reason does not
- * scroll out of view. */
+/* Maximum number of inherited values per environment that are printed for a refused write. A longer
+ * list would scroll the error message out of view. */
 enum { REFUSAL_INHERITED_MAX = 5 };
 
 static void print_inherited(FILE *to, const json_t *reached)

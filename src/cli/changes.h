@@ -1,4 +1,4 @@
-/* changes: what the commands and importers that write configs and flags share. */
+/* changes: helpers shared by the commands and importers that write configs and flags. */
 #pragma once
 #include <stdio.h>
 #include "cli/door.h"
@@ -16,7 +16,8 @@ int cli_run_bulk_write(const struct options *o, struct buf *path, struct span bo
  * although its body is short. *out is the result or NULL; the caller must json_decref it. */
 int cli_send_bulk_write(const struct options *o, struct buf *path, struct span body, bool waits,
                         json_t **out);
-/* Requests /v1/batches/ID followed by `verb`. The caller must json_decref the result. */
+/* Sends a request to /v1/batches/ID, with `verb` appended to the path. The caller must json_decref
+ * the result. */
 json_t *batch_request(const struct options *o, const char *method, long long id, const char *verb,
                       int *status);
 /* Polls a batch until it is done or stopped. *a holds the batch's state, and is replaced at each

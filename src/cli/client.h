@@ -10,20 +10,22 @@ struct client;
  * and returns NULL if it cannot connect to any. */
 struct client *client_open(const struct options *o);
 void client_close(struct client *c);
-/* The endpoint for a child process of a cluster member. The child's standard input is its
- * connection to that member. */
+/* A special endpoint with which a child process reaches the cluster member that started it. The
+ * connection is the child's standard input. */
 #define CLIENT_PARENT "parent:"
-bool client_answered(const struct client *c);        /* true if the server ended the last call */
+/* True if the server has finished the last call and its stream is closed. */
+bool client_answered(const struct client *c);
 const char *client_endpoint(const struct client *c); /* the address that c is connected to */
 /* Logs in now instead of at the first call. Returns an exit status. */
 int client_log_in(struct client *c);
 
-/* Reconnects to the next endpoint for which the stored login is valid, or returns false and changes
- * nothing. This helps because a member forgets password logins when it restarts, while the others
- * keep them. The request functions below call it when a member does not know the login.
+/* Recovers when a member does not know the stored login token; the request functions below call it
+ * in that case. A member forgets password logins when it restarts, while the other members keep
+ * them. This function therefore reconnects to the next endpoint for which the login is valid,
+ * unless the command is about one specific member.
  *
- * A command about one specific member never switches. If no member is left and the login can be
- * renewed, logs in again at the same member. */
+ * Failing that, it logs in again at the same member, if the login can be renewed. Otherwise it
+ * returns false and changes nothing. */
 bool client_try_next_member(struct client *c);
 /* Reconnects to the next endpoint that does not report `reason`, which is ERR_NO_LEADER or
  * ERR_UNHEALTHY. Returns false and changes nothing if there is none. The request functions below
@@ -62,7 +64,7 @@ int client_http(struct client *c, const char *method, const char *path, struct s
  * the exit status `status`. */
 bool client_write_is_uncertain(const struct client *c, int status);
 
-/* Prints the error response that client_http has withheld because of o->quiet. */
+/* Prints the last error response, which client_http does not print if the option `quiet` is set. */
 int client_report_refusal(const struct client *c);
 
 /* Returns the HTTP status of the last response, or 0. */
@@ -118,9 +120,9 @@ void cli_update_session_token(const struct options *o, const struct http_header 
 /* Forgets the session token for reads across regions, unless the user has given --session. Call
  * this between a read and a write that is forwarded to the home region.
  *
- * With the token, the home region would first wait to receive all of this region's writes. If it
- * has paused replication, for example on a full disk, it would then refuse even an emergency
- * write. */
+ * The session token would make the home region wait until it has received all of this region's
+ * writes. A home region that has paused replication, for example on a full disk, would then refuse
+ * even an emergency write. */
 void cli_drop_unsaved_session_token(const struct options *o);
 /* Deletes a range. Uses several requests if the range has more keys replicated between regions than
  * one transaction can delete. */

@@ -1,4 +1,5 @@
-/* Combines options, variables and the context into the settings of a connection. */
+/* Combines command line options, environment variables and the stored context into the settings of
+ * a connection. */
 #include "cli/connection.h"
 #include <stdlib.h>
 #include <string.h>
@@ -85,8 +86,9 @@ static void apply_context(struct options *o, const struct context *c)
         o->insecure_skip_verify = c->insecure_skip_verify;
     default_to(&o->cacert, c->cacert);
     if (c->insecure_skip_verify && !o->insecure_skip_verify)
-        /* The user has overridden the context's insecure_skip_verify. An empty `cacert` keeps TLS
-         * on, and verifies the server against the system's CAs. */
+        /* The user has turned off the context's insecure_skip_verify, which may have been the only
+         * setting that enabled TLS. Default `cacert` to "", which keeps TLS on and verifies the
+         * server against the system's CAs. */
         default_to(&o->cacert, "");
     if (!o->cert) {
         o->cert = c->cert;
@@ -94,9 +96,9 @@ static void apply_context(struct options *o, const struct context *c)
     }
     if (!o->timeout_given && c->timeout_ms)
         o->timeout_ms = c->timeout_ms;
-    /* Log in with the context's user and password if there is no token. A command that supervises a
-     * program (`o->command`) does so even if the context has a token of that user, because it may
-     * run for longer than the token is valid. */
+    /* Log in with the context's user and password if there is no login token. A command that
+     * supervises a child process (`o->command`) logs in this way even if the context has a token
+     * for that user, because the process may outlive the token. */
     if (!o->token && (!c->token || (c->login_is_renewable && o->command)))
         default_to(&o->user, c->user);
     if (c->user && (!o->user || strcmp(o->user, c->user) == 0))
@@ -167,8 +169,9 @@ static int resolve_current(struct options *o, struct arena *arena)
     return o->endpoint && status == EXIT_REFUSED ? EXIT_DONE : status;
 }
 
-/* Returns the endpoints for automatic failover, or NULL. The members stored in the context are used
- * only if its CA verifies them, because a stored address may now belong to another server. */
+/* Returns the endpoints for automatic failover, or NULL. The member addresses stored in the context
+ * are used only if TLS verifies them against the context's CA, because a stored address may now
+ * belong to another server. */
 static const char *list_failover(const struct options *o, struct arena *arena)
 {
     const struct context *c = o->context;
@@ -245,8 +248,8 @@ static void warn_of_unused_password(const struct options *o, struct typed_creden
     }
 }
 
-/* Warns if the client certificate does not identify the user. A stored login takes precedence over
- * it, because the server may need the certificate only for the TLS handshake. */
+/* Warns if --cert will not be used to identify the user. One cause is a stored login. The login
+ * takes precedence, because the certificate may have been given only for the TLS handshake. */
 static void warn_of_unused_certificate(const struct options *o, struct typed_credentials typed)
 {
     const char *dashes = o->is_source ? "--source-" : "--";
@@ -347,8 +350,9 @@ bool connection_forces_tls(const struct options *o)
 }
 
 /* True if the loopback address `endpoint` is in the member list of the cluster that the user named.
- * That the user's endpoint is also local proves nothing, because it may be a tunnel or a
- * container's port. The list is cached, since a command may visit every member. */
+ * It is not enough to check that the user's endpoint is a loopback address too, because that
+ * endpoint may be a tunnel or a container's port. The member list is cached, since a command may
+ * visit every member. */
 static bool is_local_member(const struct options *o, const char *endpoint)
 {
     static char asked[LOCAL_LIST_BYTES], members[LOCAL_LIST_BYTES];

@@ -1,8 +1,9 @@
 /* connection: which servers a command talks to, and with which stored credentials.
  *
- * A setting comes from an option, or else a variable, or else the context. Stored credentials go
- * only to addresses that the user gave with them, or that the cluster listed as its members. A
- * token is never sent because of what a server claims about itself, such as its cluster ID. */
+ * Each setting comes from a command line option, or else from an environment variable, or else from
+ * the context. Stored credentials are sent only to the addresses for which the user stored them,
+ * and to the members that this cluster has listed. What a server claims about itself, such as its
+ * cluster ID, is never enough to be sent a login token. */
 #pragma once
 #include "base/buf.h"
 #include "cli/options.h"
@@ -17,7 +18,7 @@ int connection_resolve_options(struct options *o, struct arena *arena);
 int connection_resolve_source_cluster(struct options *o, struct arena *arena);
 
 /* Returns the addresses to try in turn: o->endpoint, then the other members stored in the context.
- * Those are left out if the user or the command has chosen a specific server. */
+ * The other members are left out if the user or the command has chosen a specific server. */
 const char *connection_endpoints(const struct options *o);
 /* True if the command concerns the specific member that it connects to, and so must not fail
  * over. */
@@ -36,7 +37,8 @@ bool connection_print_unused_context(const struct options *o, const char *why);
 struct member_list {
     const char *addresses, *cluster; /* `cluster` is the cluster's ID */
 };
-/* Asks the cluster for its members. The texts are empty if it does not answer. */
+/* Requests the cluster's member list and ID. Both are empty strings if the cluster does not
+ * answer. */
 struct member_list connection_list_members(const struct options *o, struct arena *arena);
 
 /* ---- logins.c ---- */

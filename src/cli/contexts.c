@@ -33,7 +33,8 @@ static bool is_valid_field(const char *name, const json_t *value)
     return strcmp(name, "insecure_skip_tls_verify") == 0 && json_is_boolean(value);
 }
 
-/* A misspelt "cacert" must not turn TLS off, so unknown fields are refused. */
+/* Validates the contexts file. Unknown fields in a context are refused, because otherwise a
+ * misspelt "cacert" would silently turn TLS off. */
 static bool is_valid(const json_t *root, char why[JSONR_WHY_MAX])
 {
     json_t *all = json_object_get(root, "contexts"), *one, *value;
@@ -148,7 +149,8 @@ struct context *contexts_get(const struct contexts *c, const char *name, struct 
     return one;
 }
 
-/* Stores a context's value in a top-level object. A NULL value removes it. */
+/* Stores an extra setting of the context `name` in the contexts file, as root[object][name]. A NULL
+ * value removes the setting. */
 static void set_extra(struct contexts *c, const char *object, const char *name, const char *value)
 {
     if (value && !json_is_object(json_object_get(c->root, object)))

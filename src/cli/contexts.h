@@ -3,7 +3,8 @@
 #include "cli/user_file.h"
 #include "wire/json/json.h"
 
-/* Fields that are not set are NULL or 0. */
+/* A stored context: the named settings for connecting to one cluster. Fields that are not set are
+ * NULL or 0. */
 struct context {
     const char *name, *endpoint, *cacert, *cert, *key, *user, *password_file;
     const char *token;   /* the token from the last login */
@@ -18,11 +19,13 @@ struct context {
 
 /* The file is {"current": NAME, "contexts": {NAME: {...}}, "renewable": {NAME: TOKEN}, "clusters":
  * {NAME: ID}}. "renewable" and "clusters" are top-level fields because earlier releases reject
- * unknown fields in a context. "renewable" repeats the token, so that the entry stops applying when
- * an earlier release stores a new login. */
+ * unknown fields in a context.
+ *
+ * "renewable" marks a login that can be repeated. It holds a copy of the login token instead of a
+ * boolean, so that the mark no longer matches once an earlier release stores a new login. */
 struct contexts {
     struct user_file file;
-    json_t *root, *all; /* `all` is the object "contexts" */
+    json_t *root, *all; /* the whole file, and its "contexts" field */
 };
 
 /* Reads the contexts file, and locks it if to_change is set. Returns an exit status, after printing

@@ -29,7 +29,8 @@ static inline void drive_release(FILE *stream)
     fclose(drive_file);
 }
 
-/* The words are separated by spaces. *out is valid until the next call. */
+/* Splits `line` at spaces and parses it as a command line of `c`. *out is valid until the next
+ * call. */
 static inline int drive_parse(const struct cli_command *c, const char *line, struct options *out)
 {
     static char text[512], *argv[64];

@@ -209,7 +209,8 @@ static int report(const char *unchecked, json_t *changes)
     }
     buf_close(&b);
     state.reported = true;
-    /* Suppress further messages, because the verb handles EXIT_DRY_RUN as an error. */
+    /* The calling verb treats EXIT_DRY_RUN like a failure. Mute the error messages that it would
+     * print. */
     cli_mute_errors(true);
     return EXIT_DRY_RUN;
 }
@@ -240,7 +241,8 @@ int dry_run_report_response(struct span json)
 
 /* ---- running a verb ---- */
 
-/* Returns EXIT_DRY_RUN if the verb got as far as a write. */
+/* Runs the verb with its writes intercepted. Returns EXIT_DRY_RUN if the verb tried to write, and
+ * otherwise the verb's own exit status. */
 static int run_dry(const struct options *o, struct arena *arena, bool confirming)
 {
     state.options = o;
@@ -323,8 +325,8 @@ int cli_run_or_dry_run_command(const struct options *o, struct arena *arena)
     bool asks = cli_needs_confirmation(o) && (o->verb->risk || destroys(o));
     if (!o->dry_run && !asks)
         return o->verb->run(o, arena);
-    /* A dry run also precedes the confirmation, so the user is not asked to confirm a request that
-     * would fail. */
+    /* Do a dry run also before asking for confirmation, so that the user is not asked to confirm a
+     * request that would fail. */
     int status = run_dry(o, arena, !o->dry_run);
     if (status != EXIT_DRY_RUN)
         return status;

@@ -1,9 +1,11 @@
-/* dry_run: --dry-run, and the confirmation before a verb destroys data.
+/* dry_run: --dry-run, and the confirmation before a verb (subcommand) destroys data.
  *
- * In a dry run a verb runs as usual, but the connection code intercepts its writes. At the first
- * write it has the server check the request, prints what the verb would do, and returns
- * EXIT_DRY_RUN, which ends the verb like an error. A verb that declares --dry-run itself requests a
- * server-side dry run for each write, and so runs to its end. */
+ * In a dry run a verb runs as usual, but the connection code intercepts its first write. That code
+ * has the server check the request, prints what the verb would do, and returns EXIT_DRY_RUN, which
+ * makes the verb stop as if it had failed.
+ *
+ * A verb that declares its own --dry-run option works differently: it requests a server-side dry
+ * run for each write, and so runs to its end. */
 #pragma once
 #include "base/span.h"
 #include "cli/options.h"

@@ -22,8 +22,8 @@ bool endpoints_are_local(const char *list);
 /* True if an endpoint in the list has an "@", other than in the path of a Unix socket. */
 bool endpoints_have_url_credentials(const char *list);
 
-/* Returns an error message of tcp_connect without its leading address, if that only repeats the
- * endpoint. */
+/* Returns tcp_connect's error message `why` without the address at its start, if that address is
+ * the same as `endpoint`. */
 const char *endpoint_strip_from_error(const char *why, const char *endpoint);
 /* True the first time that this endpoint fails. A command may connect several times, but reports
  * each failed endpoint only once. */

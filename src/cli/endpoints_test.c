@@ -1,4 +1,5 @@
-/* Which addresses count as the same server, and which of them get stored credentials. */
+/* Tests which addresses count as the same server, and which addresses may be sent stored
+ * credentials. */
 #include "cli/endpoints.h"
 #include "base/test.h"
 #include "cli/connection.h"

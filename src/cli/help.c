@@ -94,7 +94,8 @@ static bool declares(const struct cli_verb *v, const struct cli_option *option)
     return i >= 0 && v->options[i] == option;
 }
 
-/* Writes the option's text. Unless all selected verbs have the option, their names follow it. */
+/* Writes the option's help text. If only some of the selected verbs have the option, appends the
+ * names of those verbs. */
 static void describe(const struct selection *s, const struct cli_option *option,
                      char out[LINE_BYTES])
 {

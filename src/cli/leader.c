@@ -70,8 +70,8 @@ static bool is_reported_by_named_endpoint(const struct options *o, struct span i
     return false;
 }
 
-/* Compares cluster IDs. Verifying the certificate is not enough, because a test copy or a restored
- * cluster has the same CA. */
+/* Checks that the endpoint reports the expected cluster ID. Verifying its certificate is not
+ * enough, because a test copy or a restored cluster has the same CA as the original. */
 bool endpoint_is_in_expected_cluster(const struct options *o, const char *endpoint, char *why)
 {
     char page[READINESS_BYTES_MAX];
@@ -105,8 +105,8 @@ static bool is_not_ready(const char *page)
 enum probe_result { PROBE_PASSED, PROBE_NO_LEADER, PROBE_NOT_READY, PROBE_SILENT };
 
 /* Probes a member's readiness. Results are cached, because some commands reconnect for every
- * request. A success is cached for less than readiness_timeout_ms, so a request that hangs that
- * long leads to a new probe. */
+ * request. A cached success expires in less than readiness_timeout_ms, so the member is probed
+ * again after any request that hangs for that long. */
 static enum probe_result probe_member(const struct options *o, const char *endpoint)
 {
     static struct {
@@ -124,7 +124,9 @@ static enum probe_result probe_member(const struct options *o, const char *endpo
         return PROBE_NO_LEADER;
     if (is_not_ready(page))
         return PROBE_NOT_READY;
-    /* A quick failure, such as a refused connection, is left for the caller to report. */
+    /* The member counts as silent only if the probe failed slowly, as in a timeout. A quick
+     * failure, such as a refused connection, counts as passed, so that the caller's own request
+     * reports the error. */
     if (!page[0] && loop_lasting_ms() - start > readiness_timeout_ms(o) / 2) {
         snprintf(silent.endpoint, sizeof(silent.endpoint), "%s", endpoint);
         silent.until_ms = loop_lasting_ms() + SILENCE_REMEMBERED_MS;
@@ -202,8 +204,10 @@ bool endpoints_find_one_with_leader(const struct options *o, enum err reason, co
     return false;
 }
 
-/* Only KV, Lease and Auth calls are safe to retry, because they make at most one proposal. A
- * membership change or a lock can fail after an earlier attempt or step was proposed. */
+/* Returns ERR_NO_LEADER or ERR_UNHEALTHY if the call failed with that error and can be retried, and
+ * otherwise ERR_OK. Only KV, Lease and Auth calls are safe to retry, because they make at most one
+ * Raft proposal. A membership change or a lock can make several, and an earlier one may have taken
+ * effect before the call failed. */
 enum err grpc_retryable_error(const char *path, struct span status_text)
 {
     if (!strstr(path, "/etcdserverpb.KV/") && !strstr(path, "/etcdserverpb.Lease/") &&
@@ -214,8 +218,9 @@ enum err grpc_retryable_error(const char *path, struct span status_text)
     return span_is(status_text, err_text(ERR_UNHEALTHY)) ? ERR_UNHEALTHY : ERR_OK;
 }
 
-/* Only a GET is safe to retry. A REST write may consist of several proposals, of which only the
- * last was refused. */
+/* Returns ERR_NO_LEADER or ERR_UNHEALTHY if the request failed with that error and can be retried,
+ * and otherwise ERR_OK. Only a GET is safe to retry: a REST write may consist of several Raft
+ * proposals, and the earlier ones may have committed before the last was refused. */
 enum err http_retryable_error(const char *method, int status, struct span body)
 {
     char why[JSONR_WHY_MAX];
@@ -227,8 +232,9 @@ enum err http_retryable_error(const char *method, int status, struct span body)
     return e == ERR_NO_LEADER || e == ERR_UNHEALTHY ? e : ERR_OK;
 }
 
-/* Status 501 and 507 mean that nothing was written. So does a 503 from confman, unless it reports
- * that the leader was lost. After any other 5xx, such as a gateway's, the outcome is unknown. */
+/* True if a write may have been committed despite this error response. Status 501 and 507 mean that
+ * nothing was written. So does a 503 from confman, unless it reports that the leader was lost.
+ * After any other 5xx, such as a gateway's, the outcome is unknown. */
 bool cli_write_may_have_committed(int status, struct span body)
 {
     char why[JSONR_WHY_MAX];

@@ -11,8 +11,8 @@
 
 enum { READINESS_BYTES_MAX = 512 };
 
-/* Reads /health/ready, without a login and with a short timeout. The page is empty if the server
- * does not answer. */
+/* Reads the response body of /health/ready into `page`, without a login and with a short timeout.
+ * `page` is empty if the server does not answer. */
 void readiness_fetch_page(const struct options *o, const char *endpoint,
                           char page[READINESS_BYTES_MAX]);
 int readiness_timeout_ms(const struct options *o);
@@ -27,11 +27,11 @@ bool endpoint_is_in_expected_cluster(const struct options *o, const char *endpoi
 bool endpoint_reports_no_leader(const struct options *o, const char *endpoint);
 /* Returns ERR_NO_LEADER or ERR_UNHEALTHY (not ready) if the member reports that, else ERR_OK. */
 enum err endpoint_check_readiness(const struct options *o, const char *endpoint);
-/* Probes the endpoint `one`, and picks another from *list if the probe times out. The first choice
- * is an endpoint that has a leader. If there is none, `one` is kept if it reports a leader within
- * --timeout, and otherwise the first endpoint that answers is picked.
+/* Probes the endpoint `one`. If the probe times out, looks for a replacement in *list, and prefers
+ * an endpoint that has a leader. If none has, `one` is kept provided that it reports a leader
+ * within --timeout. As a last resort, the first endpoint that answers is picked.
  *
- * After picking an endpoint, copies it to `one`, advances *list past it, prints a warning and
+ * If a replacement is picked, copies it to `one`, advances *list past it, prints a warning and
  * returns true. */
 bool endpoints_skip_unresponsive(const struct options *o, const char **list,
                                  char one[TCP_ADDRESS_MAX]);
@@ -44,5 +44,5 @@ bool endpoints_find_one_with_leader(const struct options *o, enum err reason, co
  * request certainly had no effect. Otherwise they return ERR_OK. */
 enum err grpc_retryable_error(const char *path, struct span status_text);
 enum err http_retryable_error(const char *method, int status, struct span body);
-/* True if a REST write with this error response may still be committed, or has been. */
+/* True if a REST write may have been committed, or may still be, despite this error response. */
 bool cli_write_may_have_committed(int status, struct span body);

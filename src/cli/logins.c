@@ -35,7 +35,8 @@ static int read_sessions(struct user_file *f, bool to_change, struct arena *aren
     return status;
 }
 
-/* The newest token that is stored for every one of the endpoints, or NULL. */
+/* Returns the newest login token that is stored for every one of the endpoints. If their newest
+ * tokens differ, returns the one stored for exactly this list of endpoints, or NULL. */
 static const char *find_token(const struct session_line *lines, const char *endpoints, bool tls)
 {
     char one[TCP_ADDRESS_MAX];

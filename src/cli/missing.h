@@ -21,5 +21,6 @@ bool cli_warn_if_unknown_environment(const struct options *o, const char *name);
 /* Prints a note and returns true if a key or prefix contains "*", which is not a wildcard. */
 bool cli_warn_if_literal_wildcard(const char *name);
 
-/* Prints the cause of a "not found" error and the next step. Returns false if it knows none. */
+/* Prints the likely cause of a "not found" error and what to do about it. Returns false if no cause
+ * was found. */
 bool cli_explain_not_found(const struct options *o, enum err e);

@@ -28,7 +28,7 @@ static bool read_time_of_day(const char *text, time_t now, time_t *out)
     return true;
 }
 
-/* A date stands for the start of that day in local time. */
+/* Parses a date of the form YYYY-MM-DD, and sets *out to the start of that day in local time. */
 static bool read_date(const char *text, time_t *out)
 {
     struct tm day = { .tm_isdst = -1 };

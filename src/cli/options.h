@@ -15,7 +15,8 @@ struct option_value {
     int64_t number; /* the parsed value of an option that is not text; 0 or 1 for a flag */
 };
 
-/* To send a request to another server or with other settings, modify a copy of this struct. */
+/* A parsed command line. To send a request to another server or with other settings, modify a copy
+ * of this struct. */
 struct options {
     const struct cli_command *of;
     const struct cli_verb *verb;         /* the subcommand to run; can be NULL only with --help */
@@ -37,9 +38,9 @@ struct options {
     const struct context *context; /* NULL if none applies */
     /* The name of the current context, if it has TLS settings but does not list the endpoint. */
     const char *unused_context;
-    /* The endpoint that the user chose, under which the stored login is found. Keep it when copying
-     * the options to contact another member of the same cluster. For another cluster, use
-     * connection_resolve_source_cluster. */
+    /* The endpoint that the user chose; the stored login is looked up by this address. Leave it
+     * unchanged in a copy of the options that contacts another member of the same cluster. To
+     * contact another cluster, use connection_resolve_source_cluster. */
     const char *named_endpoint;
     /* The context's endpoints followed by its other members, or NULL. See connection_endpoints. */
     const char *failover;
@@ -48,8 +49,9 @@ struct options {
 
     bool quiet;   /* if true, the server's error responses are not printed */
     bool patient; /* if true, wait longer than --timeout, for requests that may take minutes */
-    /* A login needs a quorum. If it fails for lack of one, REST requests carry the password instead
-     * (HTTP Basic authentication). gRPC calls then fail. */
+    /* If set, and the login fails because the cluster has no quorum, REST requests carry the
+     * password instead of a token (HTTP Basic authentication). gRPC calls have no such fallback,
+     * and fail. */
     bool basic_fallback;
 };
 
@@ -59,7 +61,7 @@ struct options {
 extern const struct cli_verb cli_globals;
 
 /* Parses the words that follow a command's name. Prints an error and returns EXIT_USAGE if they do
- * not fit its table. */
+ * not match the verbs, arguments and options that the command declares. */
 int options_parse(const struct cli_command *c, int argc, char **argv, struct options *out);
 /* The number of words at the start that are global options or their values. */
 int argv_count_leading_global_options(int argc, char **argv);
@@ -83,8 +85,9 @@ int cli_usage(const struct options *o);
 
 /* ---- options.c ---- */
 
-/* Each returns false, NULL, 0 or an empty list if the option was not given. It is a bug, and
- * aborts, if the verb does not declare the option or declares it with another type. */
+/* These getters return an option's value, or false, NULL, 0 or an empty list if the option was not
+ * given. They abort if the verb does not declare the option with that type, because that is a
+ * bug. */
 bool option_flag(const struct options *o, const char *name);
 const char *option_text(const struct options *o, const char *name);
 /* Returns the value of an option that is a number, a duration or a size. */

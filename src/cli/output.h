@@ -1,4 +1,5 @@
-/* output: keys, values and JSON on standard output, and the ranges that options describe. */
+/* output: prints keys, values and JSON on standard output, and computes the key range that a
+ * command's options select. */
 #pragma once
 #include <stdio.h>
 #include "base/buf.h"
@@ -24,5 +25,6 @@ void print_pair(const struct pb_key_value *kv, bool value_only, bool keys_only);
 
 /* Returns the end of the range that the options select, or "" for a single key. May change *key. */
 struct span range_end_of(const struct options *o, struct span *key, struct arena *arena);
-/* Returns the end of the range of all keys that start with *key. May change *key. */
+/* Returns the end of the range of all keys that start with *key. An empty *key is changed to "\0",
+ * the lowest key. */
 struct span prefix_end_of(struct span *key, struct arena *arena);

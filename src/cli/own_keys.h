@@ -2,8 +2,8 @@
 #pragma once
 #include "cli/client.h"
 
-/* Fails if the range includes secrets, encryption keys or CAs on the server, even if it selects
- * them deliberately. Copies from another cluster could not be decrypted here. Returns an exit
- * status. */
+/* Refuses to overwrite a key range that holds secrets, encryption keys or CAs on the server, even
+ * if the user selected them deliberately. The server could not decrypt replacements that come from
+ * another cluster. Returns an exit status. */
 int reserved_keys_check_overwrite(const struct options *o, struct span key, struct span end,
                                   struct arena *arena);

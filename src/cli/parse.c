@@ -1,5 +1,6 @@
-/* Parses a command line by the command's table. Options may stand before the verb, so the words are
- * first split into arguments and options; then each option is checked against the verb. */
+/* Parses a command line according to the command's table of verbs. An option may come before the
+ * verb, so parsing has two passes. The first splits the words into arguments and options, and the
+ * second checks each option against the verb. */
 #include <ctype.h>
 #include <stdio.h>
 #include <string.h>
@@ -122,8 +123,8 @@ const struct cli_option *option_lookup(const struct cli_command *c, const char *
     return find_global(name);
 }
 
-/* Returns the long option that a word with a single dash, such as -env, spells or abbreviates, or
- * NULL. `verb` may be NULL. */
+/* Treats a word with a single dash, such as -env, as a mistyped long option. Returns the option
+ * whose name it equals or abbreviates, or NULL. `verb` may be NULL. */
 static const char *find_long_option(const struct cli_verb *verb, const char *word)
 {
     const struct cli_verb *tables[] = { &cli_globals, verb };
@@ -234,8 +235,8 @@ static const char *suggest_verb(const char *word, const char *const *known, size
     return nearest_word(word, known, n);
 }
 
-/* Suggests the confman command for a verb that users expect from `confman flag`, gh or kubectl.
- * Returns NULL if there is none. */
+/* Returns the command to suggest for the unknown verb `word`, or NULL. It covers the verbs that
+ * users try by analogy with `confman flag`, gh or kubectl. */
 static const char *suggest_command(const struct cli_command *c, const char *word)
 {
     if (strcmp(c->name, "config") == 0 && word_is_listed("rollback diff apply import export", word))
@@ -337,15 +338,17 @@ static int add_argument(struct options *o, const char *word)
     return EXIT_DONE;
 }
 
-/* Warns that a word which looks like an option, such as --dry-run, was used as a value and did not
- * apply. It stays a value for compatibility. `of` is the option that gets the value, or NULL. */
+/* Warns that a word which looks like an option, such as --dry-run, was parsed as a value, so the
+ * option has no effect. For compatibility this is not an error. `of` is the option that gets the
+ * value, or NULL. */
 static void warn_of_option_as_value(const struct options *o, const char *word,
                                     const struct cli_option *of)
 {
     const char *name = option_name_from_arg(word);
     if (!name && word[0] == '-')
         name = find_long_option(o->verb, word);
-    /* Do not print what follows -e or -o, because the word may be a password. */
+    /* For a word such as -eprod or -ojson, print only the first two characters, because the word
+     * may really be a password. */
     const char *hidden = name ? "" : "...";
     int shown = name ? (int)strcspn(word, "=") : 2;
     name = name ? name : option_long_name_from_short_arg(word);
@@ -362,7 +365,8 @@ static void warn_of_option_as_value(const struct options *o, const char *word,
                   shown, word, hidden, meant->name);
 }
 
-/* `attached` is the value if it is part of the option's word, or else NULL. */
+/* Parses the option `name` and its value. `attached` is the value if it was in the same word, as in
+ * --limit=3, and otherwise NULL. */
 static int add_named_option(struct parser *p, const char *name, const char *attached)
 {
     const char *text = "true";
@@ -376,8 +380,9 @@ static int add_named_option(struct parser *p, const char *name, const char *atta
         return cli_error(EXIT_USAGE, "--%s wants %s", option->name, option->value);
     else if (option->type != OPTION_FLAG)
         text = take_word(p);
-    /* Reject --dry-run as another option's value. It gets there if a script's variable for that
-     * value is empty, and the command would then really write. */
+    /* Reject --dry-run as another option's value. That happens in a script such as `--opt $VAR
+     * --dry-run` if VAR is empty. Accepting it would turn the intended dry run into a real
+     * write. */
     if (!attached &&
         (strcmp(text, "--dry-run") == 0 || span_starts(span_text(text), span_text("--dry-run="))))
         return cli_error(EXIT_USAGE,
@@ -436,14 +441,15 @@ static int add_dashed_word(struct parser *p, const char *word)
                          (int)strcspn(word, "="), word, meant);
     name = option_long_name_from_short_arg(word);
     if (name && option_lookup(o->of, name))
-        return add_named_option(p, name, word + 2); /* -eprod */
+        return add_named_option(p, name, word + 2); /* an attached value, as in -eprod */
     return cli_error(EXIT_USAGE,
                      "%s: unknown option %s; see confman %s --help. To pass it as an argument, "
                      "put -- before it",
                      title(o), word, o->of->name);
 }
 
-/* Handles all that follows "--". */
+/* Parses the words after "--". They are the command to run if the verb accepts one, and plain
+ * arguments otherwise. */
 static int add_rest(struct parser *p)
 {
     int status = EXIT_DONE;
@@ -502,8 +508,8 @@ static bool is_off(const struct cli_option *option, const char *text)
     return !text || (option->type == OPTION_FLAG && strcmp(text, "false") == 0);
 }
 
-/* Handles an option that this verb does not use: one of another verb of the command, or a global
- * option that does not apply. */
+/* Rejects, or warns about, an option that this verb does not use. The option either belongs to
+ * another verb of the same command, or is a global option that does not apply. */
 static int check_undeclared(const struct options *o, const struct typed *t)
 {
     const char *name = t->option->name, *verb = title(o);

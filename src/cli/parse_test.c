@@ -1,4 +1,4 @@
-/* Tests of the parser, with a command of their own. */
+/* Tests the command line parser, using a command that is defined only for these tests. */
 #include <string.h>
 #include "base/check.h"
 #include "base/test.h"

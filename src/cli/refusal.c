@@ -60,8 +60,8 @@ static const char *const hints[ERR_COUNT] = {
     [ERR_REFERRED] = "add --force to make the change anyway",
 };
 
-/* The placeholders in usage strings whose arguments may appear in error messages. Other arguments
- * may be secret. */
+/* The kinds of argument that may be shown in error messages, by their placeholder in the usage
+ * string. All other arguments are hidden, because they may be secret. */
 static const char identifiers[] = "KEY NAME PATH PREFIX ID ROLE USER SERVICE REGION REVISION FILE "
                                   "MEMBER TTL SERIAL KIND FROM TO";
 
@@ -81,7 +81,8 @@ static bool is_identifier(const char *usage_word)
     return word_is_listed(identifiers, word);
 }
 
-/* The length of an argument without the password or value that a user may have attached to it. */
+/* Returns how many bytes of an argument may be shown in an error message. This cuts off the
+ * password in NAME:PASSWORD and a secret's value in FIELD=VALUE. */
 static int public_length(const struct options *o, const char *argument)
 {
     enum { ARGUMENT_SHOWN_MAX = 200 };
@@ -139,8 +140,8 @@ static void write_hint(const struct options *o, const char *hint, struct buf *ou
 #define INSTANCE_POINTER "/instance_id: "
 
 /* Strips the prefix "/instance_id: " or ": " from a server's error message. These prefixes are JSON
- * pointers into the request body, which the user never saw. In place of the first, appends "the
- * argument " to `out`. */
+ * Pointers into the request body, which the user never saw. To replace "/instance_id: ", the words
+ * "the argument " are appended to `out`. */
 static const char *skip_pointer(const char *text, struct buf *out)
 {
     if (!span_starts(span_text(text), SPAN(INSTANCE_POINTER)))
@@ -315,7 +316,8 @@ static bool repeats_earlier_error(const json_t *errors, size_t at)
     return false;
 }
 
-/* Returns NULL if the error has no pointer, or if its detail already starts with it. */
+/* Returns the error's JSON Pointer for printing. Returns NULL if the error has none, or if its
+ * "detail" text already starts with the pointer. */
 static const char *pointer_to_print(const json_t *error)
 {
     const char *at = jsonr_get_string(error, "pointer"), *what = jsonr_get_string(error, "detail");

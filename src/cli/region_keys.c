@@ -14,20 +14,23 @@ enum {
     /* Keys deleted per request. This is half of a transaction's limit, since other clients may add
      * keys to the range meanwhile. */
     DELETE_STEP_KEYS = 5000,
-    /* At least 2, because the last key that is read only marks the start of the next request. */
+    /* Lower limit on the keys per request. It cannot be 1, because the last key that is read is not
+     * deleted; it only marks where the next request starts. */
     DELETE_STEP_KEYS_MIN = 2,
 };
 
 /* ---- the session token: kept between requests, and between commands with --session ---- */
 
 static char session[SESSION_BYTES_MAX + 1];
-/* The --session file has more than one word, so it is not a token file and must not be
- * overwritten. */
+/* True if the --session file contains more than one word. It then holds something other than a
+ * session token, and must not be overwritten. */
 static bool is_other_file;
 
 const char *cli_get_session_token(const struct options *o)
 {
-    if (o->is_source) /* Send no token to a source cluster, because it is for the target cluster. */
+    /* Send no session token to a source cluster, because the token belongs to the target
+     * cluster. */
+    if (o->is_source)
         return "";
     FILE *f = o->session && !session[0] ? fopen(o->session, "r") : NULL;
     if (f) {
@@ -107,8 +110,9 @@ static int limit_to_step(struct client *c, struct pb_delete_range_request *m, st
     return status;
 }
 
-/* Deletes a range in several requests, and halves any that the server finds too large. That can
- * happen because its limit counts each element of a set-valued key. */
+/* Deletes a range in several requests. If the server refuses one as too large, retries with half as
+ * many keys. That can happen because each element of a set-valued key counts toward the server's
+ * limit. */
 static int delete_in_steps(struct client *c, struct pb_delete_range_request rest,
                            struct arena *arena, struct pb_delete_range_response *out)
 {

@@ -93,7 +93,8 @@ static bool append_time(struct span cell, struct buf *out)
     return true;
 }
 
-/* Newlines and tabs are escaped too, so that a value cannot forge a row or a column. */
+/* Appends a cell's text with control characters escaped. That includes newlines and tabs, so that a
+ * value cannot forge a row or a column. */
 static void append_escaped(struct span text, struct buf *out)
 {
     while (text.len) {

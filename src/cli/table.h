@@ -1,6 +1,6 @@
 /* table: the output of every command that lists something. A terminal gets headings, aligned
- * columns, and readable times and sizes. A pipe gets each cell unchanged, in a layout that scripts
- * depend on and that the columns therefore declare. */
+ * columns, and readable times and sizes. A pipe gets each cell unchanged. Scripts depend on the
+ * layout of piped output, so each column declares that layout explicitly. */
 #pragma once
 #include "base/buf.h"
 #include "wire/json/json.h"
@@ -26,8 +26,8 @@ struct column {
     const char *field;
     enum column_kind kind;
     const char *otherwise; /* replaces a missing or empty field */
-    /* An empty cell is omitted in a pipe, with the text around it. A terminal omits the column if
-     * all its cells are empty. */
+    /* True to omit empty cells. In output to a pipe, an empty cell is omitted together with the
+     * text around it. On a terminal, the whole column is omitted if all its cells are empty. */
     bool optional;
     /* On a terminal, print this column after all others. Use it for cells that can be long. */
     bool last;

@@ -1,5 +1,6 @@
-/* Explains a timeout by querying /health/ready. A server without a leader answers that at once, but
- * holds other requests for longer than the client waits, in the hope of an election. */
+/* Finds the cause of a timeout by querying /health/ready. A server without a leader answers that
+ * endpoint at once. It holds other requests while it waits for an election, so the client times out
+ * before it gets an error. */
 #include <string.h>
 #include "cli/client.h"
 #include "cli/dry_run.h"

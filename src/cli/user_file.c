@@ -1,4 +1,4 @@
-/* Finds, reads, locks and replaces the user's own files. */
+/* Finds, reads, locks and replaces the CLI's per-user files, such as the contexts file. */
 #include "cli/user_file.h"
 #include <errno.h>
 #include <fcntl.h>

@@ -21,5 +21,6 @@ int user_file_lock(struct user_file *f);
 int user_file_write(const struct user_file *f, struct span text);
 void user_file_unlock(struct user_file *f); /* does nothing without a lock */
 
-/* Replaces any file atomically, with mode 0600. Sets errno if it returns false. */
+/* Atomically replaces the file at `path`, which can be in any directory. The new file has mode
+ * 0600. Sets errno if it returns false. */
 bool cli_replace_file(const char *path, struct span text);

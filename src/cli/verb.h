@@ -1,5 +1,6 @@
-/* verb: how a command declares its verbs, and a verb its arguments and options. The parser, help,
- * the reference pages and shell completion all read these tables. HACKING.md has an example. */
+/* verb: the tables in which a command declares its verbs (subcommands), and in which each verb
+ * declares its arguments and options. The parser, help, the reference pages and shell completion
+ * all read these tables. HACKING.md has an example. */
 #pragma once
 #include <stdbool.h>
 #include <stddef.h>
@@ -41,10 +42,10 @@ enum verb_effect {
 struct options;
 
 struct cli_verb {
-    /* The usage string. Its leading lower-case words are the verb's name; a command without verbs
-     * has a single row without a name. The remaining words are arguments: KEY is required, [KEY]
-     * optional, and KEY... repeats. "-- COMMAND..." takes all that follows "--". A VALUE or ELEMENT
-     * may start with a dash. */
+    /* The usage string. Its leading lower-case words are the verb's name. A command without
+     * subcommands has one cli_verb, whose usage has no such words. The remaining words are
+     * arguments: KEY is required, [KEY] optional, and KEY... repeats. "-- COMMAND..." takes all
+     * that follows "--". An argument named VALUE or ELEMENT may start with a dash. */
     const char *usage;
     enum verb_effect effect;
     /* Returns the exit status. The number of arguments has been checked against the usage. */
@@ -57,8 +58,8 @@ struct cli_verb {
      * --dry-run, unless it declares and handles that option itself (dry_run.h). */
     const char *would;
     const char *destroys_with; /* options that raise the effect from VERB_WRITES to VERB_DESTROYS */
-    /* Returns true if, given the stored data, the verb's effect is VERB_DESTROYS. Called only on a
-     * terminal. */
+    /* Inspects the stored data, and returns true if this run of the verb would destroy some of it
+     * (VERB_DESTROYS). Called only when the command runs on a terminal. */
     bool (*destroys_if)(const struct options *o);
     /* If set, a VERB_WRITES verb asks for confirmation on a terminal, and shows this sentence about
      * the consequence. */
@@ -121,8 +122,8 @@ int verb_find_option(const struct cli_verb *v, const char *name);
 bool verb_uses_global_option(const struct cli_verb *v, const char *name);
 
 bool command_has_verbs(const struct cli_command *c);
-/* Returns the verb that the arguments name. Without a match, returns the command's unnamed row, or
- * NULL if it has none. */
+/* Returns the verb that the arguments name. If none matches, returns the command's default verb,
+ * which has no name, or NULL if there is none. */
 const struct cli_verb *command_find_verb(const struct cli_command *c, const char *const *args,
                                          int n);
 /* Translates "ls" and "rm" to the command's verb; returns any other word as it is. */

@@ -1,4 +1,4 @@
-/* auth_call: one request of etcd's Auth service, for `confman auth`, `user` and `role`. */
+/* auth_call: sends requests to etcd's Auth service, for `confman auth`, `user` and `role`. */
 #pragma once
 #include "base/buf.h"
 #include "cli/options.h"
@@ -16,6 +16,6 @@ struct auth_call *auth_call_begin(const struct options *o, struct arena *arena);
 int auth_call_send(struct auth_call *c, const char *path);
 /* Like auth_call_send, and prints `text` on success. */
 int auth_call_send_and_print(struct auth_call *c, const char *path, const char *text);
-/* `title` is "users" or "roles". */
+/* Prints a list of user or role names, as a table or as JSON. `title` is "users" or "roles". */
 void auth_call_print_names(const struct auth_call *c, const char *title, const struct span *names,
                            size_t n);

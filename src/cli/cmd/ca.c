@@ -34,7 +34,8 @@ static const struct cli_option opt_this_region = {
     .text = "with --region: the name of this cluster, if it is not a region yet"
 };
 
-/* Sends a request. Unless --output json has printed the response, `show` prints it. */
+/* Sends a REST request and prints the response: as JSON with --output json, and otherwise by
+ * calling `show`. */
 static int ask(const struct options *o, const char *method, const char *route, struct span body,
                void (*show)(const json_t *answer))
 {

@@ -13,7 +13,8 @@ static void print_field(const json_t *answer, const char *before, const char *na
     print_name(jsonr_get_text(answer, name));
 }
 
-/* Exit status 1 means "no", so a question that the server refuses ends with EXIT_USAGE. */
+/* Runs `confman auth can-i`. If the server rejects the query itself, returns EXIT_USAGE instead of
+ * EXIT_REFUSED, because exit status 1 is reserved for the answer "no". */
 int cli_can_i(const struct options *o, struct arena *arena)
 {
     struct buf path;

@@ -5,21 +5,22 @@
 
 /* ---- for main.c ---- */
 
-/* argv is without the program's name. Returns the exit status. */
+/* Runs a command line and returns its exit status. `argv` does not include the program's name. */
 int cli_run(int argc, char **argv);
 int cli_print_markdown_docs(void); /* prints docs/reference/cli.md */
 int cli_print_commands_tsv(void);  /* prints the verbs and their options, for tests */
 int cli_print_man_page(void);      /* prints the commands' part of the man page */
 
-/* True for `snapshot status`, `snapshot restore` and `import etcd` with its options. */
+/* True for the commands that need no running confman server: `snapshot status`, `snapshot verify`,
+ * `snapshot restore`, and `import etcd` if further arguments follow. */
 bool cli_is_offline_verb(int argc, char **argv);
 /* Removes the global options from a command line for which cli_is_offline_verb is true. Appends
  * --json if they ask for JSON output. Prints errors and warnings, and returns an exit status. */
 int cli_strip_global_options(int *argc, char **argv);
 
-/* The requests that an import sends to a running etcd. argv holds global options. Both print errors
- * and return an exit status. cli_etcd_snapshot writes the database to a new file; cli_etcd_hash
- * gets HashKV at a revision, and the compacted revision. */
+/* An import uses these two functions to query a running etcd. cli_etcd_snapshot saves etcd's
+ * database to a new file. cli_etcd_hash gets HashKV at a revision, and the compacted revision. Both
+ * take global options in `argv`, print errors, and return an exit status. */
 int cli_etcd_snapshot(int argc, char **argv, const char *path);
 int cli_etcd_hash(int argc, char **argv, int64_t revision, uint32_t *hash, int64_t *compacted);
 

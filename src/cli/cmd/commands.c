@@ -161,14 +161,15 @@ static void warn_of_misspelled_variables(void)
     }
 }
 
-/* Warns about environment variables that the SDKs read but this command ignores. They are often set
- * for an application, and must not redirect the writes of scripts that run beside it. `confman
- * agent` ignores the connection variables because it uses a different API. */
+/* Warns about environment variables that the SDKs read but this command ignores. They are ignored
+ * because they are often set for an application, and must not redirect the writes of scripts that
+ * inherit them. `confman agent` also ignores the connection variables, because it uses a different
+ * API. */
 static void warn_of_sdk_variables(const struct options *o)
 {
     static const struct {
         const char *name, *option;
-        /* The command that warns about the variable; if NULL, every verb that has `option` does. */
+        /* Warn only for this command. If NULL, warn for every verb that accepts `option`. */
         const struct cli_command *command;
     } variables[] = {
         { "CONFMAN_ENVIRONMENT", "environment", NULL },

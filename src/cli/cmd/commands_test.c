@@ -24,7 +24,8 @@ static const char *sample(const struct cli_verb *v, const struct cli_option *opt
     return line;
 }
 
-/* True if the command accepts each option in the list, and the verb, if any, lacks it. */
+/* Validates a space-separated list of ignored options. Each must be known to the command `c`, and
+ * must not be an option of the verb `v`. `v` may be NULL. */
 static bool ignorable(const struct cli_command *c, const struct cli_verb *v, const char *list)
 {
     char words[256], *rest;
@@ -57,7 +58,8 @@ TEST(cli_tables_are_consistent)
     }
 }
 
-/* Every option of the command reaches the verb, is refused, or causes a warning. */
+/* True if the verb silently ignores none of its command's options. Each option must take effect, be
+ * rejected, or cause a warning. */
 static bool none_is_ignored(const struct cli_command *c, const struct cli_verb *v)
 {
     struct options o;
@@ -93,7 +95,8 @@ TEST(cli_no_option_is_ignored)
     }
 }
 
-/* The template names only arguments that are required. */
+/* True if the verb's dry run message (v->would) refers only to required arguments, with
+ * placeholders such as $1. */
 static bool template_fits(const struct cli_verb *v)
 {
     int min, max;

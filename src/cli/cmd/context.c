@@ -71,7 +71,7 @@ static int read_endpoints(struct context *c, struct arena *arena)
                                                "--endpoint HOST:PORT,...");
 }
 
-/* Returns what is wrong with the settings, or NULL. */
+/* Validates a context's settings. Returns an error message, or NULL. */
 static const char *find_mistake(const struct context *c)
 {
     static const char allowed[] =
@@ -239,7 +239,7 @@ static int run_delete(const struct options *o, struct arena *arena)
 
 /* ---- list, show ---- */
 
-/* The context's settings, without its token. */
+/* Returns a context's settings as JSON for display, without its login token. */
 static json_t *describe(const struct contexts *all, const char *name)
 {
     const char *current = contexts_current(all);

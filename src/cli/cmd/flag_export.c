@@ -4,7 +4,8 @@
 #include "cli/message.h"
 #include "cli/refusal.h"
 
-/* Reads the stored definitions, not those that a rollout serves. */
+/* Fetches one page of flags. It requests the stable definitions, not those that a rollout has
+ * staged. */
 static int read_page(const struct options *o, const char *after, int64_t revision, json_t **out)
 {
     struct buf path;
@@ -55,7 +56,7 @@ int flag_export(const struct options *o, struct arena *arena)
         status = read_page(o, after, revision, &page);
         if (status == EXIT_DONE)
             status = add_page(page, flags, rules);
-        if (!revision) /* All pages show the same revision. */
+        if (!revision) /* Read all later pages at the first page's revision. */
             revision = jsonr_get_integer(page, "revision");
         after = arena_text(arena, span_text(jsonr_get_string(page, "next")));
         json_decref(page);

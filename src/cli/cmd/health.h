@@ -3,8 +3,8 @@
 #include "cli/client.h"
 #include "cli/table.h"
 
-/* Returns the response of /v1/doctor, or NULL without a message: etcd and older releases have no
- * such route. The caller releases it with json_decref. */
+/* Returns the response of /v1/doctor, which the caller must json_decref. On failure, returns NULL
+ * and prints no error, because etcd and older releases have no such route. */
 json_t *health_fetch_report(struct client *c);
 /* If the report finds no quorum, reconnects c to another member that has a leader. It then frees
  * and clears *report and returns true, and the caller fetches the report again. This catches a
@@ -14,7 +14,8 @@ bool health_try_other_member(struct client *c, json_t **report);
  * because a password cannot be verified without a quorum. */
 const char *health_fetch_failure_reason(const struct options *o, struct arena *arena);
 
-/* Returns the state of a member of the report, with "stalled" in place of "up" if it is stalled. */
+/* Returns the state to display for a member in the health report. A member that is up but stalled
+ * is shown as "stalled". */
 const char *health_member_state(const json_t *member);
 
 /* The table columns that health_add_table_cells fills from a member's entry in the health report,

@@ -34,10 +34,10 @@ struct init {
     /* Makes the cluster and member IDs differ from an earlier cluster's. */
     const char *cluster_token;
     char sockets[32];     /* private directory for the temporary server's Unix sockets */
-    int server;           /* the process ID, or 0 */
+    int server;           /* the temporary server's process ID, or 0 */
     size_t relayed_bytes; /* how much of the server's log has been printed */
     struct options client;
-    json_t *token; /* the response that has the join token */
+    json_t *token; /* the server's response to the request for a join token */
 };
 
 static const char *random_hex(struct arena *arena)
@@ -296,9 +296,9 @@ static void relay_warnings(const struct init *x)
     }
 }
 
-/* Restores the backup. First verifies that its seal can be opened, because the member needs the
- * encrypted CA key to get its certificate. A few damaged records do not stop the restore. Key
- * shares are checked later, by the server. */
+/* Restores the backup. First verifies that the backup can be unsealed, because the member must
+ * decrypt the CA key to get its certificate. If key shares are given, this step is skipped, and the
+ * server checks them later. A few damaged records do not stop the restore. */
 static int restore_backup(const struct init *x)
 {
     const struct setup *s = &x->setup;
@@ -457,9 +457,9 @@ static int import_seal(struct init *x, struct span config)
     return status;
 }
 
-/* Root gets a random password that is never shown. Nobody can then write keys that would prevent
- * this cluster from being added as a region. Once it is added, the other regions' root user
- * replaces this one. */
+/* Creates the data directory for the first member of a new region. Root gets a random password that
+ * is never shown, so that nobody can write keys that would prevent this cluster from being added as
+ * a region. Once it is added, the other regions' root user replaces this one. */
 int init_create_new_region_data(const struct setup *s, struct span seal_config)
 {
     struct init x = { .setup = *s,

@@ -1,8 +1,9 @@
-/* `confman join`: sets up a further member, or the first member of a new region, with a join token.
+/* `confman join`: uses a join token to set up an additional member, or the first member of a new
+ * region.
  *
- * The token is sent only to a server whose certificate was signed by the CA that the token pins.
- * The member's key is stored before the request, so that a second attempt sends the same CSR and
- * the cluster does not count another use of the token. */
+ * The join token identifies (pins) the cluster's CA, and is sent only to a server whose certificate
+ * that CA has signed. The member's private key is saved before the request is sent. A retry
+ * therefore sends the same CSR, which the cluster does not count as another use of the token. */
 #include <time.h>
 #include "base/format.h"
 #include "base/time.h"
@@ -146,7 +147,8 @@ static struct span build_request(const struct join *j)
     return arena_take(j->arena, &b);
 }
 
-/* Returns EXIT_UNREACHABLE if another member may give a better answer. */
+/* Sends the join request to one member. Returns EXIT_UNREACHABLE if the caller should try another
+ * member, as after a connection failure or a 5xx response. */
 static int send_request(struct join *j, const char *endpoint)
 {
     char why[JSONR_WHY_MAX];

@@ -360,8 +360,8 @@ int login_with_oidc_issuer(const struct options *o, const json_t *method, struct
             EXIT_UNREACHABLE,
             "the issuer's response cannot be decoded; check the server's --oidc-issuer");
     const char *url = json_string_value(json_object_get(method, "login_url"));
-    /* A server at cluster version 4 sends no login_url; the client then talks to the issuer
-     * itself. */
+    /* A server at cluster version 4 sends no login_url. The CLI then contacts the OIDC issuer
+     * directly. */
     f.by_server = url != NULL;
     f.discovery.login_url = url ? span_text(url) : SPAN_NONE;
     bool device = jsonr_get_bool(method, "device");

@@ -1,10 +1,12 @@
-/* Global options for the verbs that main.c hands to the node: `snapshot status`, `snapshot restore`
- * and `import etcd`. They take the server's parameters, so the tables cannot parse them. */
+/* Handles the global options of the offline commands: `snapshot status`, `snapshot verify`,
+ * `snapshot restore` and `import etcd`. main.c passes these commands to the server's code. They
+ * accept the server's parameters, so the CLI's table-driven parser cannot parse them. */
 #include <string.h>
 #include "cli/cmd/cmd.h"
 #include "cli/message.h"
 
-/* The global options that `import etcd` has for its source, as --source-NAME. */
+/* The global options for which `import etcd` has an equivalent --source-NAME, used to connect to
+ * the source etcd. */
 static const char source_options[] =
     "cacert cert key insecure-skip-tls-verify user password-file token timeout";
 
@@ -63,8 +65,9 @@ static int check_global(int length, char **words, bool live_source, bool *json)
                      name);
 }
 
-/* Moves the file of `snapshot VERB` in front of the options, where the node expects it. An option
- * that the verb does not declare as a flag is taken to have a value. */
+/* Moves the file argument of `snapshot VERB` in front of the options, where the server's parser
+ * expects it. To find that argument, it assumes that every option has a value unless it is declared
+ * as a boolean flag. */
 static void put_file_first(int argc, char **argv)
 {
     for (int i = 2; i < argc; i++) {

@@ -365,8 +365,8 @@ static int run_share(const struct options *o, struct arena *arena)
     return run_region(o, arena);
 }
 
-/* Asks for confirmation without the usual dry run, because older servers reject a dry run of
- * `region rejoin` after a split between regions. */
+/* Runs `region rejoin`. It asks for confirmation without first sending the usual dry run, because
+ * older servers reject that dry run after a split between regions. */
 static int run_rejoin(const struct options *o, struct arena *arena)
 {
     const char *from = option_text(o, "from");

@@ -15,7 +15,8 @@ static bool was_written_in(const json_t *c, const char *region)
     return strcmp(jsonr_get_string(json_object_get(c, "lost"), "region"), region) == 0;
 }
 
-/* Returns a new array of the conflicts that --reason selects, and warns about the others. */
+/* Returns a new array of the conflicts whose reason matches --reason. Without that option, selects
+ * the reasons "expelled" and "moved", and warns if other conflicts are skipped. */
 static json_t *select_by_reason(const struct options *o, const json_t *conflicts)
 {
     json_t *selected = json_array();
@@ -177,7 +178,8 @@ static bool restore_write(const struct options *o, const json_t *c, json_t *outc
     return done;
 }
 
-/* The conflicts of one write have IDs that differ only after the last hyphen. */
+/* True if two conflicts come from the same write. Their IDs then differ only after the last
+ * hyphen. */
 static bool is_same_write(const json_t *a, const json_t *b)
 {
     const char *id = jsonr_get_string(a, "id"), *end = strrchr(id, '-');
@@ -229,7 +231,8 @@ static int review(const struct options *o, bool restore)
     json_t *found = select_by_reason(o, written);
     json_decref(written);
     order_deletions_last(found);
-    /* Encryption keys go before what they encrypt, although a rotation writes them last. */
+    /* Restore encryption keys before the data that they encrypt. The original order does not ensure
+     * that, because a key rotation writes the keys last. */
     move_to_front(found, SECRET_MESH, false);
     move_to_front(found, SECRET_SEAL "/", false);
     move_to_front(found, SECRET_SEAL, true);

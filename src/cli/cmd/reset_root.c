@@ -1,5 +1,6 @@
-/* `confman reset-root`: gives root a new password without a login. It leaves the password's hash in
- * the member's directory, where the running server applies it and then removes the file. */
+/* `confman reset-root`: gives root a new password without a login. It writes the password's hash to
+ * a file in the member's directory. The running server then sets the password and removes the
+ * file. */
 #include <errno.h>
 #include <sys/stat.h>
 #include <time.h>
@@ -16,7 +17,8 @@
 
 enum { POLL_MS = 50, WAIT_S = 20, BCRYPT_COST = 10, REFUSAL_MAX = 256 };
 
-/* The server may run as another user, so the file gets the owner of its directory. */
+/* Writes the new password's hash to the file `path`, for the server to pick up. The file gets the
+ * same owner as its directory, because the server may run as another user. */
 static int leave_request(const char *dir, const char *path, struct span password,
                          struct arena *arena)
 {

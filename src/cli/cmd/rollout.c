@@ -230,8 +230,8 @@ static void print_new_events(const json_t *r, json_t **last)
     fflush(stdout);
 }
 
-/* Polls a rollout until it ends. Returns EXIT_REFUSED if it was rolled back. Unless the rollout is
- * known to exist, a failure of the first poll is final. */
+/* Polls a rollout until it ends. Returns EXIT_REFUSED if it was rolled back. Failed polls are
+ * retried, but the first poll only if `exists` says that the rollout is known to exist. */
 static int wait_for_rollout(const struct options *o, long long id, bool exists, struct buf *path)
 {
     json_t *r = NULL, *last = NULL;

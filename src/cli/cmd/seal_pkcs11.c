@@ -1,7 +1,7 @@
 /* `confman __pkcs11 wrap|unwrap MODULE TOKEN KEY PIN_FILE`: the helper command that a server runs
- * to encrypt or decrypt its seal key with a hardware security module. A wrapped key includes the
- * label of its wrapping key, so the server can be configured with a new label before `confman seal
- * rewrap`. */
+ * to encrypt (wrap) or decrypt its seal key with a hardware security module (HSM). The wrapped key
+ * records the label of the HSM key that encrypted it. It can therefore still be decrypted if the
+ * server is configured with a new label before `confman seal rewrap` has run. */
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"
 #include "cli/message.h"

@@ -108,8 +108,8 @@ static const char *address(const struct setup *s, const char *host, int64_t port
                         (long long)port);
 }
 
-/* Looks only at the host's spelling. The name is not resolved, because Debian resolves a machine's
- * own name to a loopback address. */
+/* True if `host` is "localhost" or a literal loopback address. Other names are not resolved,
+ * because Debian resolves a machine's own name to a loopback address. */
 bool setup_is_loopback(const char *host)
 {
     return word_is_listed("localhost ::1", host) ||
@@ -259,7 +259,8 @@ static int check_output_file(const struct setup *s, const char *name, const char
     return EXIT_DONE;
 }
 
-/* The server creates missing directories, so the nearest existing one must be writable. */
+/* Checks that the server can write to the directory `path`. If it does not exist, checks its
+ * nearest existing parent, because the server creates missing directories. */
 static int check_output_dir(const struct setup *s, const char *name, const char *path)
 {
     char *dir = arena_format(s->arena, "%s", path);
@@ -300,7 +301,8 @@ static int check_certificate_hosts(const struct setup *s, const char *hosts)
     return EXIT_DONE;
 }
 
-/* Refuses values that the server would reject only after it has joined the cluster. */
+/* Validates a setting's value in advance. The server itself would detect these errors only after it
+ * has joined the cluster. */
 static int check_value(const struct setup *s, const char *name, const char *value)
 {
     if (strcmp(name, "managed-tls-hosts") == 0)
@@ -401,9 +403,9 @@ static int try_listeners(const struct setup *s, const struct setting *one, struc
     return EXIT_DONE;
 }
 
-/* Checks that the listen port equals the advertised port, which the context, join tokens and other
- * members use. With --bind a mismatch is only a warning, because NAT may forward one port to the
- * other. */
+/* Checks that the member listens on the port that it advertises in the CLI context, in join tokens
+ * and to other members. With --bind a mismatch is only a warning, because NAT may forward one port
+ * to the other. */
 static int check_advertised_port(const struct setup *s, const struct setting *one, int64_t port)
 {
     char *rest = arena_format(s->arena, "%s", one->value);
@@ -457,7 +459,8 @@ static int write_settings(const struct setup *s)
     return setup_write_file(s, SETTINGS_FILE ".new", arena_take(s->arena, &b));
 }
 
-/* Returns the message and the details of the log's first line, or NULL. */
+/* Turns the first line of a server's JSON log into an error text: its "msg" field, followed by its
+ * details. Returns NULL if the line is not JSON. */
 static const char *describe_logged_problem(const char *log, struct arena *arena)
 {
     char why[JSONR_WHY_MAX];
@@ -509,8 +512,8 @@ static struct span read_certificates(const struct setup *s, const char *name)
     return found;
 }
 
-/* True if none of the CAs has signed a certificate of the chain. False if either argument is
- * empty. */
+/* True if no certificate in `chain` is one of the CAs in `cas` or is signed by one. Returns false
+ * if `chain` or `cas` is empty. */
 static bool is_untrusted(struct span chain, struct span cas, struct arena *arena)
 {
     struct x509_cert_info info;
@@ -607,9 +610,10 @@ static void note_entry(void *context, const char *name)
     c->other = c->other || !(half_written || word_is_listed(". .. lost+found " MARKER_FILE, name));
 }
 
-/* Fails if the directory has files that are not from an interrupted setup. Such a setup is
- * recognized by its pending settings file, which is written first and removed last. The marker file
- * alone is not enough, because it remains after a failed join has cleaned up. */
+/* Fails if the directory is not empty, unless its files were left by an interrupted setup. An
+ * interrupted setup is recognized by two files: the marker file "unfinished", and the pending
+ * settings file, which is written first and removed last. The marker alone is not enough, because
+ * it remains even after a failed join has cleaned up. */
 static int check_unused(const struct setup *s)
 {
     struct contents c = { 0 };
@@ -734,7 +738,8 @@ void setup_end(struct setup *s, int status, bool resumable)
 
 /* ---- the context and the summary ---- */
 
-/* A context of the same name is replaced only if it was made for this directory. */
+/* Returns the name for the new CLI context. An existing context's name is reused only if that
+ * context uses this directory's CA file. Otherwise a number is appended to the name. */
 static const char *choose_context_name(const struct setup *s, const struct contexts *all,
                                        const char *cacert)
 {

@@ -1,4 +1,4 @@
-/* Options that the commands of several files declare. */
+/* Options that are shared by commands in different source files. */
 #include "cli/cmd/cmd.h"
 
 const struct cli_option opt_lease = { "lease", OPTION_HEX, "ID",

@@ -1,5 +1,5 @@
-/* `confman status`: prints the status of one server, which may be any etcd server, and of all
- * members of a confman cluster. It fails if the cluster cannot accept writes. */
+/* `confman status`: prints the status of one server, which may be confman or etcd. For confman it
+ * also prints the status of all members. It fails if the cluster cannot accept writes. */
 #include "base/format.h"
 #include "cli/cmd/cmd.h"
 #include "cli/cmd/health.h"
@@ -86,7 +86,7 @@ static void print_fields(const struct options *o, const struct pb_status_respons
     print_json(&b);
 }
 
-/* Returns NULL if the cluster accepts writes. */
+/* Returns why the cluster cannot accept writes, or NULL if it can. */
 static const char *why_unwritable(const struct options *o, const struct pb_status_response *r,
                                   const json_t *report, struct arena *arena)
 {
@@ -104,9 +104,9 @@ static int fail_unwritable(const char *reason)
     return cli_error(EXIT_REFUSED, "writes fail. %s. For advice, run: confman doctor", reason);
 }
 
-/* Fetches the size of the live data. etcd's Status call does not have it: confman reports the whole
- * store as in use there, because it needs no defragmentation. Leaves *out unchanged if the server
- * is etcd. */
+/* Fetches the size of the live data from /v1/status. etcd's Status call cannot provide it: confman
+ * needs no defragmentation, so that call reports the whole store as in use. Leaves *out unchanged
+ * if the server is etcd. */
 static void fetch_live_bytes(struct client *c, int64_t *out)
 {
     char why[JSONR_WHY_MAX];

@@ -9,8 +9,9 @@
 #include "cli/options.h"
 #include "cli/output.h"
 
-/* Gets the new password from NAME:PASSWORD (as in etcdctl, but visible to other users of the
- * machine), from a file, or from the terminal. The first `known` bytes belong to the name. */
+/* Gets the new password from the argument NAME:PASSWORD, from a file, or from the terminal. The
+ * first form works as in etcdctl, but other users of the machine can see it. A name may itself
+ * contain colons, so the search for the separator skips the first `known` bytes of the argument. */
 static int new_password(struct auth_call *c, size_t known, struct span *password)
 {
     char prompt[300];
@@ -40,8 +41,8 @@ static int new_password(struct auth_call *c, size_t known, struct span *password
     return status;
 }
 
-/* Describes the dry run for a user name with a colon. The default description would cut the name
- * there, to hide a password. */
+/* Sets the dry run's description if the user name contains a colon. The default description would
+ * treat the name as NAME:PASSWORD, and hide the part after the colon. */
 static void describe(const struct auth_call *c, const char *action)
 {
     if (dry_run_is_active() && c->name.len && memchr(c->name.data, ':', c->name.len))
@@ -68,8 +69,8 @@ static int user_add(const struct options *o, struct arena *arena)
 }
 
 /* Returns the length of the longest existing user name with which NAME[:PASSWORD] starts, or 0. A
- * name can itself contain colons, as in "service:ci". All users are listed, because looking up the
- * text would put the password in a URL. */
+ * name can itself contain colons, as in "service:ci". It searches the list of all users, because
+ * requesting each candidate by name could put the password in a URL. */
 static size_t existing_name_length(const struct options *o, struct span text)
 {
     struct buf path;

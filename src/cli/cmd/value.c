@@ -65,8 +65,8 @@ static int write_operation(const struct options *o, const struct verb *v, struct
     return EXIT_DONE;
 }
 
-/* Checks that the key's merge policy supports the subcommand. An ordinary key would store the
- * operation's JSON as its new value. */
+/* Checks that the key's merge policy supports the subcommand. Without this check, the operation's
+ * JSON could overwrite the value of an ordinary key. */
 static int check_policy(const struct options *o, const struct verb *v, struct buf *path)
 {
     char policy[32] = " local ";

@@ -1,5 +1,5 @@
-/* Applies a plan step by step, and undoes it if a step fails or a signal arrives. Every write, also
- * of an undo, is conditional on the state that this process has last seen. */
+/* Applies a plan step by step, and undoes it if a step fails or a signal arrives. Every write,
+ * including those of an undo, is conditional on the state that this process last saw. */
 #include <signal.h>
 #include "cli/directory/directory_int.h"
 #include "cli/door.h"
@@ -37,7 +37,8 @@ static const char *label_of(struct run *r, const struct planned *c)
 
 enum outcome_of_write { WRITE_DONE, WRITE_REFUSED, WRITE_UNKNOWN };
 
-/* After a timeout or a change of the leader, the write may still be committed. */
+/* Classifies the result of a write request as done, refused or unknown. It is unknown after a
+ * timeout or a leader change, because the write may still be committed. */
 static enum outcome_of_write outcome_of(const struct run *r, int status)
 {
     if (status == EXIT_DONE)
@@ -62,9 +63,9 @@ static enum outcome_of_write write_object(struct run *r, struct planned *c, bool
         cli_error(EXIT_REFUSED, "%s was changed by someone else", label_of(r, c));
         return WRITE_REFUSED;
     }
-    /* Undo the creation of a Vault policy by deleting its key directly. Vault's delete route would
-     * keep the policy's restrictions in force. It would also overwrite the restrictions kept from
-     * any earlier deleted policy of that name. */
+    /* Undo the creation of a Vault policy by deleting its store key directly. Vault's delete route
+     * is not an exact undo: it saves the deleted policy's restrictions so that they stay in force,
+     * and overwrites any that were saved from an earlier policy of that name. */
     if (undo && c->kind == KIND(POLICY) && !to.len) {
         int deleted = directory_delete_raw_key(r, c->kind, c->name);
         c->written = deleted != EXIT_DONE;
@@ -130,7 +131,8 @@ static bool repeats_refusal(struct run *r)
 static enum outcome_of_write write_transaction(struct run *r, struct step step, bool undo)
 {
     const struct jdoc *answer;
-    /* Deleting what this apply has created needs no confirmation by the user. */
+    /* An undo sends confirm=true without asking the user, because it deletes only what this apply
+     * has created. */
     const char *path = undo ? "/v1/txn?confirm=true" : "/v1/txn";
     if (undo && step.n == 1 && directory_new_env_has_children(r, step.changes[0]))
         path = "/v1/txn?confirm=true&force=true";
@@ -188,8 +190,9 @@ static bool recover_step(struct run *r, struct step step)
         if (!read_again(r, c, &now))
             return false;
         if (span_equal(now.value, value_of(c->before))) {
-            /* This object still has its old value, so the transaction was not applied. If earlier
-             * objects had their new values, another client wrote them: do not undo those. */
+            /* This object still has its old value, so the transaction was not applied. If objects
+             * checked before it had their new values, another client must have written them. Mark
+             * those as not written, so that they are not undone. */
             while (i-- > 0)
                 step.changes[i]->written = false;
             return false;
@@ -223,7 +226,8 @@ static size_t count_written(struct step step)
     return n;
 }
 
-/* Returns false if the server does not answer, so that further attempts would be futile. */
+/* Undoes one step, with retries. Returns false if the server does not answer, so that the caller
+ * can give up on the remaining steps. */
 static bool undo_step(struct run *r, struct step step)
 {
     enum outcome_of_write outcome = WRITE_UNKNOWN;
@@ -234,16 +238,18 @@ static bool undo_step(struct run *r, struct step step)
     }
     if (outcome != WRITE_REFUSED || step.n == 1)
         return outcome != WRITE_UNKNOWN;
-    /* The server refused to undo the step, so undo each half separately. This narrows the refusal
-     * down to one change in a few requests. It also helps if the undo was too large: deleting a
-     * config makes the server read more keys than creating it did. */
+    /* The server refused to undo the step, so undo each half separately. Repeated halving isolates
+     * the refused change in a few requests. It also helps if the undo was refused as too large.
+     * That is possible although the step itself fitted, because the server reads more keys to
+     * delete a config than to create it. */
     size_t cut = directory_find_step_split_point(step), half = cut ? cut : step.n / 2;
     return undo_step(r, (struct step){ step.changes + half, step.n - half }) &&
            undo_step(r, (struct step){ step.changes, half });
 }
 
-/* Undoes the applied steps. Transactions are undone last, because the old values need the old
- * schemas, guards and quotas. */
+/* Undoes the applied steps in reverse order, in two passes. The first restores objects that are
+ * written one by one, such as schemas, guards and quotas. The second undoes the transactions, whose
+ * old values may be valid only once those objects are restored. */
 static bool undo_steps(struct run *r)
 {
     bool answers = true;
@@ -315,9 +321,9 @@ static size_t report_differences(struct run *r, const struct objects *stored)
     return n;
 }
 
-/* Compares the cluster with the directory again after the apply. Version checks cover only the
- * objects that were written. One that already matched may have changed since, for example because a
- * concurrent apply was undone. */
+/* Compares the cluster with the directory again after the apply. The apply's version checks covered
+ * only the objects that it wrote. An object that needed no write may have changed meanwhile, for
+ * example because a concurrent apply was undone. */
 static int compare_again(struct run *r)
 {
     /* Keep the old list, because r->changes points into it. */
@@ -343,7 +349,8 @@ static int compare_again(struct run *r)
 static int write_all(struct run *r)
 {
     catch_signals();
-    /* Never split a single step, because the plan was shown to the user as atomic. */
+    /* A plan with only one step was shown to the user as atomic, so that step must never be split
+     * into several transactions. */
     r->keeps_steps |= r->steps.n == 1;
     for (size_t i = 0; i < r->steps.n;) {
         if (interrupted)
@@ -375,9 +382,10 @@ static int check_proposal(struct run *r)
                : EXIT_DONE;
 }
 
-/* Fails if an active rollout is changing an object whose stored value matches the directory. That
- * happens after reverting the commit that started the rollout. There is then no write for the
- * server to refuse, and the rollout would continue unnoticed. */
+/* Fails if an active rollout is changing an object whose stored value already matches the
+ * directory. That happens when the user reverts the Git commit that started the rollout. The plan
+ * then has no write for this object, so the server would report no conflict, and the rollout would
+ * continue unnoticed. */
 static int check_rollouts(struct run *r)
 {
     for (size_t i = 0; i < r->rolling.n; i++)

@@ -40,7 +40,8 @@ int directory_send_request(struct run *r, const char *method, const char *path, 
     struct span answer = SPAN_NONE;
     int status = EXIT_UNREACHABLE;
     r->http_status = 0;
-    /* A request that exceeds a rate limit has had no effect, so it can be repeated. */
+    /* Retry a request that was refused by a rate limit. That is safe, because it has had no
+     * effect. */
     for (int i = 0; connect_once(r); i++) {
         answer = SPAN_NONE;
         status = client_http(r->client, method, path, body, &answer);
@@ -429,7 +430,8 @@ static int read_selected(struct run *r, const struct object *x, bool is_prefix)
 {
     int status = x->kind->read(r, (struct selection){ x->kind, x->name, is_prefix }, &r->current);
     struct defect defect = { 0 };
-    /* Check whether an invalid name in the file caused the error. */
+    /* If the server refused the read, validate the object locally, because the cause may be an
+     * invalid name in the user's file. */
     if (status == EXIT_REFUSED && x->file)
         x->kind->check(x, &r->scratch, &defect);
     if (defect.message) {
@@ -445,9 +447,9 @@ static int read_selected(struct run *r, const struct object *x, bool is_prefix)
     return status;
 }
 
-/* Rejects an object whose name is not valid UTF-8. A REST list shows invalid bytes as U+FFFD. A
- * name with that character is genuine only if the object can be read by that name and is listed
- * once. */
+/* Rejects an object whose name is not valid UTF-8. REST lists replace invalid bytes with U+FFFD, so
+ * a listed name that contains U+FFFD is suspect. It is accepted only if it is listed once and the
+ * object can be read by that name. */
 static int check_encoding(struct run *r, size_t i)
 {
     const struct object *x = &r->current.items[i];
@@ -511,9 +513,9 @@ const struct object *directory_fetch_object_cached(struct run *r, const struct k
     return at;
 }
 
-/* Gets an object's version. For the kinds that /v1/txn supports, it sends a dry run whose version
- * check fails, and reads the version from the error. No other route returns the version of shared
- * rules. */
+/* Gets an object's version. For the kinds that /v1/txn supports, it sends a dry run with a version
+ * check that is meant to fail, and reads the actual version from the error. This is necessary
+ * because no other route returns the version of shared rules. */
 static int request_version(struct run *r, const struct object *x, int64_t *version)
 {
     const struct jdoc *answer;
@@ -536,8 +538,8 @@ static int request_version(struct run *r, const struct object *x, int64_t *versi
     return r->http_status == 412 ? EXIT_DONE : status;
 }
 
-/* Gets the version over REST. etcd's key version cannot be used in preconditions, because it
- * restarts when the key is deleted. */
+/* Fetches the object's version over REST, for use as a write's precondition. The key version from
+ * etcd's API would not work, because it starts again at 1 if the key is deleted and recreated. */
 int directory_fetch_object_version(struct run *r, struct object *x)
 {
     struct object now;

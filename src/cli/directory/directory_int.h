@@ -36,13 +36,14 @@ struct object {
     struct schema *compiled;        /* for a schema: its compiled form, built on first use */
 };
 
-/* Lookups require the order of objects_sort: by kind, then by name. */
+/* A list of objects. Before any lookup it must be sorted with objects_sort, by kind and then by
+ * name. */
 struct objects {
     struct object *items;
     size_t n, cap;
 };
 
-/* A validation error. The pointer is relative to the object's value. */
+/* A validation error. Its JSON Pointer is relative to the object's value. */
 struct defect {
     const char *message;
     struct span pointer;
@@ -73,11 +74,12 @@ struct kind {
     const char *txn_kind;
     const char *path; /* the REST path for writing one object, without the object's name */
     const char *dry_run_prefix; /* the path prefix for a dry run; NULL if the route has none */
-    const char *body_field;     /* if set, the body has the value in this field, in base64 */
+    /* If set, the JSON field of the request body that holds the value in base64. */
+    const char *body_field;
     /* The store key prefix of this kind of object, for directory_fetch_stored_objects. */
     const char *stored;
     const char *permanent; /* the name of an object that cannot be deleted */
-    bool versioned;        /* writes can be conditional */
+    bool versioned;        /* a write can be made conditional on the object's version */
     bool rolls_out;
     /* Appends all selected objects from the cluster. Fails instead of returning a partial list. */
     int (*read)(struct run *r, struct selection s, struct objects *out);
@@ -125,7 +127,7 @@ struct planned {
     struct object *before, *after; /* `before` is NULL for a creation, `after` for a deletion */
     size_t lookups;     /* number of keys that the server reads to resolve the value's references */
     bool needs_earlier; /* the new value may be valid only after another change is applied */
-    bool entangled;     /* this change and another one can affect the same value */
+    bool entangled;     /* another change of the plan can affect the same value as this one */
     /* State for ordering the changes (order.c): */
     struct watch *watches;
     size_t failed_in_pass;
@@ -157,7 +159,7 @@ struct rolling {
 struct run {
     struct options options; /* a copy of the command's options, with `quiet` set */
     struct arena *arena;
-    struct arena scratch; /* holds one response, or the data of one check */
+    struct arena scratch; /* temporary memory for one response or one validation */
     size_t errors;
     VEC(const char *) warnings;
     struct span messages; /* the lines on standard error that explain a refused plan */
@@ -172,9 +174,10 @@ struct run {
     struct objects others;
     struct objects
         schemas; /* All of the cluster's schemas; read only if the apply has several steps. */
-    /* Objects in active rollouts that the directory owns or defines. */
+    /* The directory's objects (owned or defined by it) that an active rollout is changing. */
     VEC(struct rolling) rolling;
-    const char *empty_path; /* a file or field without a value, or a folder without files */
+    /* The path of an empty file, field or folder in the directory, or NULL. */
+    const char *empty_path;
 
     struct client *client;
     int http_status;
@@ -187,7 +190,7 @@ struct run {
     VEC(struct step) steps;
     /* Transactions must not be split, for example because the plan was shown as atomic. */
     bool keeps_steps;
-    const char *disorder; /* why the steps cannot be applied in any order, or NULL */
+    const char *disorder; /* error message if no valid order of the steps was found, or NULL */
     struct reaches reaches;
     const char *advice; /* what the user must do to satisfy the guards, or NULL */
     size_t unchecked;   /* changes that the server can check only when they are applied */
@@ -258,11 +261,12 @@ int directory_exit_status_for_errors(const struct run *r);
  * is not printed until directory_print_server_error is called. */
 int directory_send_request(struct run *r, const char *method, const char *path, struct span body,
                            const struct jdoc **out);
-int directory_print_server_error(struct run *r, int status); /* returns status */
+int directory_print_server_error(struct run *r, int status); /* returns `status` unchanged */
 void directory_disconnect(struct run *r);
 void directory_sleep_before_retry(void); /* waits before a request is retried */
 int directory_fetch_stored_objects(struct run *r, struct selection s, struct objects *out);
-/* Deletes the object's key through etcd's API, without the side effects of the kind's own route. */
+/* Deletes the object's store key through etcd's API. This avoids the side effects of the normal
+ * delete route for that kind of object. */
 int directory_delete_raw_key(struct run *r, const struct kind *kind, struct span name);
 int directory_fetch_configs(struct run *r, struct selection s, struct objects *out);
 int directory_fetch_roles(struct run *r, struct selection s, struct objects *out);
@@ -271,7 +275,8 @@ int directory_fetch_quotas(struct run *r, struct selection s, struct objects *ou
 int directory_fetch_current_state(struct run *r);
 void directory_fetch_environments(struct run *r);
 int directory_fetch_cluster_id(struct run *r);
-int directory_fetch_rollouts(struct run *r); /* fills r->rolling */
+/* Reads the objects that active rollouts are changing into r->rolling. */
+int directory_fetch_rollouts(struct run *r);
 /* Reads one object as it is now. Its value is empty if it does not exist. */
 int directory_fetch_object(struct run *r, const struct kind *kind, struct span name,
                            struct object *out);
@@ -307,8 +312,8 @@ uint32_t directory_violated_schemas_mask(struct run *r, struct span key,
                                          struct arena *arena);
 /* Warns if undoing a failed apply would have to restore an old value that a schema rejects. */
 void directory_warn_if_undo_breaks_schema(struct run *r);
-/* Warns of stored values that the apply keeps, and that violate a new schema. `survey` is the field
- * `values` of the schema's dry run. */
+/* Warns about stored configs that violate a new schema and that the apply does not change. `survey`
+ * is the field "values" of the response to the schema's dry run. */
 void directory_warn_if_values_break_schema(struct run *r, struct object *schema,
                                            const struct jdoc *survey);
 

@@ -9,7 +9,8 @@
 #include "core/config/config.h"
 #include "wire/docfile/docfile.h"
 
-/* A file ends after this many bytes of JSON, which keeps it within the limits of the reader. */
+/* The export starts a new file after FILE_JSON_BYTES of JSON, so that each file can be read back
+ * within the parser's limits. */
 enum { FILE_JSON_BYTES = 2 << 20, FILE_BYTES_MAX = 64 << 20 };
 
 /* ---- what is exported ---- */
@@ -129,8 +130,9 @@ static int write_document(struct run *r, const char *stem, struct span json)
     return status;
 }
 
-/* Names that differ only in case, hidden names and the device names of Windows are escaped, so that
- * every file system keeps the files apart. */
+/* Writes `name` as a file name that is valid and distinct on every file system. Besides special
+ * characters, it percent-encodes upper-case letters, a leading dot, and the first letter of a
+ * Windows device name such as "con". */
 static void write_file_name(struct span name, struct buf *out)
 {
     char stem[8] = "";

@@ -192,8 +192,8 @@ static bool refuse_respelled(void *context, const struct yaml_number *n)
     return false;
 }
 
-/* Rejects numbers that YAML would respell, such as 0755. `confman import` only warns about them,
- * but here a warning would go unnoticed. */
+/* Rejects numbers whose spelling would change when the YAML is parsed, such as 0755. `confman
+ * import` only warns about them, but in a plan or apply a warning would go unnoticed. */
 static void check_numbers(struct loader *l)
 {
     const struct yaml_number_filter filter = { refuse_respelled, l };

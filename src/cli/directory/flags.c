@@ -1,5 +1,6 @@
-/* Checks that the shared rules and prerequisites of flags exist after an apply. The server lets a
- * flag be written before them, so its dry run does not find a missing one. */
+/* Checks that the shared rules and prerequisites of flags exist after an apply. The server's dry
+ * run does not check this, because the server accepts a flag whose dependencies do not exist
+ * yet. */
 #include "cli/directory/directory_int.h"
 #include "core/config/config.h"
 #include "core/flag/flag.h"
@@ -22,7 +23,8 @@ struct target {
 
 /* ---- objects, also those that the directory does not describe ---- */
 
-/* Returns an empty value if the object does not exist, or if that is not known. */
+/* Returns an object's value in the view `v`. The result is empty if the object does not exist or
+ * could not be read. In the second case v->uncertain is set. */
 static struct span find_value(struct view *v, const struct kind *kind, struct span name)
 {
     const struct run *r = v->run;
@@ -82,9 +84,9 @@ static bool has_target(struct view *v, struct span at, struct target t)
     return false;
 }
 
-/* True if the shared rule or prerequisite t is available to a flag in the environment `at`. It may
- * be missing there if all child environments provide it, because an inherited flag is evaluated in
- * the caller's environment. */
+/* True if the shared rule or prerequisite `t` is available to a flag in the environment `at`. It
+ * also counts as available if `at` lacks it but every child environment has it, because a child
+ * evaluates an inherited flag with its own rules and flags. */
 static bool is_provided(struct view *v, struct span at, struct target t, int depth)
 {
     const struct objects *lists[] = { &v->run->desired, &v->run->environments };
@@ -194,8 +196,9 @@ static void check_flag(struct view *v, const struct object *x)
 
 /* ---- all flags ---- */
 
-/* True if the change could break other flags by altering an environment or removing a variant. The
- * server does not check those cases; it only refuses to delete what other flags need. */
+/* True if the change could break other flags, because it changes or deletes an environment or
+ * removes a flag's variant. The server does not check those cases. It only refuses to delete a flag
+ * or shared rule that other flags depend on. */
 static bool may_break_others(const struct planned *c, struct arena *arena)
 {
     if (c->kind != KIND(FLAG) || !c->before || !c->after)

@@ -113,7 +113,8 @@ static struct span normalize_config(const struct jdoc *value, struct arena *aren
     if (value->type != JDOC_STRING || !base64_decode(value->text, false, &b))
         defect->message = "$bytes must be a string in base64";
     struct jdoc text = { .type = JDOC_STRING, .text = arena_take(arena, &b) };
-    if (utf8_valid(text.text)) /* The server returns bytes that are valid UTF-8 as a string. */
+    /* Treat valid UTF-8 as a string, because the server returns it as one. */
+    if (utf8_valid(text.text))
         return directory_normalize_config(&text, SPAN_NONE, arena);
     buf_open(&b, &cli_heap);
     base64_encode(text.text, false, &b);

@@ -58,8 +58,9 @@ static void check_count(struct run *r, const struct kind *kind, size_t max)
     }
 }
 
-/* Adds or removes a quota in the table, to check how quotas nest; only their names matter. Invalid
- * names are reported elsewhere, when the object is validated. */
+/* Adds a quota to the table or removes one, to check the limit on nested quotas. Nesting depends
+ * only on the quotas' names, so their real limits are not filled in. An invalid name is ignored
+ * here, and reported when the object is validated. */
 static bool simulate_quota(struct limit_table *table, const struct object *x, bool deletes)
 {
     const struct limit_rule rule = {

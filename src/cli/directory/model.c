@@ -158,7 +158,8 @@ static bool is_outside(void *context, struct span name)
 
 const struct config_callbacks directory_resolver = { .provides = is_outside };
 
-/* Resolves config->value in place. Returns false if the result is not known. */
+/* Resolves the references in config->value in place. Returns false if that fails, or if the result
+ * is uncertain because the config refers to something outside the directory. */
 static bool resolve_config(struct model *m, struct span environment, struct kv_put *config)
 {
     if (!resolve_has_references(config->value))
@@ -250,8 +251,9 @@ static void warn_of_wildcard(struct run *r, const struct object *x)
                                        directory_object_label(x->kind, x->name, &r->scratch)));
 }
 
-/* A write creates its environment, so a mistyped name is valid. Warns of a name that is neither
- * stored nor declared, but resembles a stored one. `seen` has the names already checked. */
+/* Warns about an environment name that looks mistyped: it is neither stored nor declared, but
+ * resembles a stored name. The server would accept it, because a write creates its environment.
+ * `seen` holds the names already checked. */
 static void warn_of_new_environment(struct run *r, const struct object *x, struct objects *seen)
 {
     struct span name;

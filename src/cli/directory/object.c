@@ -56,7 +56,8 @@ void objects_sort(struct objects *list)
         qsort(list->items, list->n, sizeof(*list->items), compare_items);
 }
 
-/* Returns the last object that does not sort after the name, if it is of that kind. */
+/* Returns the object of this kind with the greatest name that is less than or equal to `name`, or
+ * NULL. */
 static struct object *find_floor(const struct objects *list, const struct kind *kind,
                                  struct span name)
 {

@@ -65,8 +65,8 @@ struct orderer {
     struct planned *group[CHANGES_MAX + 1];
     size_t n_group, pass;
     enum tolerance tolerance, reported;
-    /* A value that is invalid between two steps, named as an example in the message to the user. It
-     * is one whose errors needed the highest `enum tolerance`. */
+    /* An example, for the message to the user, of a value that is invalid between two steps. It is
+     * chosen from the values whose errors needed the highest level of `enum tolerance`. */
     const struct value *broken;
     bool changes_schemas;
 };
@@ -127,8 +127,9 @@ static void join_group(struct orderer *o, struct planned *c, struct load *load)
     plan_simulation_set_applied(&o->state, c, true);
 }
 
-/* Adds changes to the current group until the value is valid again. Returns false if it stays
- * invalid. Skips a change that has already led to an oversized group in this pass. */
+/* Adds pending changes to the group that must share one transaction, until the value `t` is valid
+ * again. Returns false if it stays invalid. Gives up if a needed change has already made a group
+ * too large in this pass. */
 static bool repair_value(struct orderer *o, struct tracked *t, bool may_grow, struct load *load)
 {
     for (struct planned *c; (c = find_needed(o, t)) != NULL;) {
@@ -274,8 +275,9 @@ static int compare_phases(const void *left, const void *right)
     return a->kind != b->kind ? (int)(a->kind - b->kind) : span_compare(a->name, b->name);
 }
 
-/* Returns how many leading changes fit into one transaction. It takes only whole groups, and at
- * least one group. Keys read to resolve references count too, because the server limits them. */
+/* Returns how many changes from the start of `rest` fit into one transaction. Changes linked by
+ * joins_previous are never separated, and the first such group is included even if it is too large.
+ * Keys that the server reads to resolve references count toward the limit too. */
 static size_t count_fitting(const struct run *r, struct step rest)
 {
     struct load load = { 0 };
@@ -344,7 +346,8 @@ void directory_split_step(struct run *r, size_t i)
         directory_fetch_schemas(r);
         directory_warn_if_undo_breaks_schema(r);
     }
-    /* Order the changes now; that was skipped while they fitted into one transaction. */
+    /* Put the changes in dependency order before splitting them. Their order did not matter as long
+     * as they fitted into one transaction. */
     if (!step.changes[0]->ordered)
         find_order(r, step, false);
     size_t cut = directory_find_step_split_point(step);

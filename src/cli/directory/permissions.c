@@ -1,5 +1,5 @@
-/* Checks whether the caller has the permissions to undo an apply. They differ from those for the
- * apply, because an undo deletes what was added and writes what was deleted. */
+/* Checks whether the caller has the permissions to undo an apply. An undo needs different
+ * permissions than the apply, because it deletes what was added and writes what was deleted. */
 #include "base/text.h"
 #include "cli/directory/directory_int.h"
 #include "cli/door.h"

@@ -53,8 +53,9 @@ void directory_compute_changes(struct run *r)
     }
 }
 
-/* Refuses deletions if the directory has an empty file or folder. That may be a Git submodule that
- * was not checked out, or the output of a failed generator, and its objects must not be deleted. */
+/* Refuses a plan with deletions if the directory has an empty file or folder. It may be empty by
+ * accident, such as a Git submodule that was not checked out or the output of a failed generator.
+ * The objects that it should define must then not be deleted. */
 static int check_empty_path(struct run *r)
 {
     for (size_t i = 0; r->empty_path && i < r->changes.n; i++) {
@@ -261,7 +262,8 @@ static int dry_run(const struct checker *k, struct step step, const char *more,
                                   directory_build_txn_body(r, step, false), answer);
 }
 
-/* True if the last refusal could be due to an earlier step that has not been applied. */
+/* True if the server may have refused the last dry run only because the plan's earlier steps have
+ * not been applied yet. */
 static bool may_need_earlier_steps(const struct run *r)
 {
     return span_is(r->error_code, "referred") || span_is(r->error_code, "cycle") ||
@@ -338,7 +340,8 @@ static int check_guards(const struct checker *k, struct step step, const struct 
         if (may_need_earlier_steps(r))
             status = check_guards(k, halves[i], refusal);
         else if (status == EXIT_REFUSED && !span_starts(r->error_code, SPAN("guard_")))
-            /* Ignore errors that are not from guards: half a step may be invalid on its own. */
+            /* Only guard errors count here. Other errors are expected, because this half of the
+             * step was validated without the other half. */
             status = EXIT_DONE;
     }
     return status;
@@ -369,14 +372,15 @@ static int check_transaction(struct checker *k, struct step step, bool is_first)
     if (status != EXIT_DONE)
         return status;
     status = dry_run_independent(k, step, false, &answer);
-    /* Older servers omit the affected environments from an error response. */
+    /* Also collect the affected environments from this second dry run. The first one was refused,
+     * and older servers do not list the environments in an error response. */
     read_reaches(r, answer, &r->reaches);
     if (deletes)
         read_reaches(r, answer, &k->deleted);
     return status;
 }
 
-/* Splits step i for as long as the server refuses it for its size. */
+/* Dry-runs step i, and keeps splitting it while the server refuses it as too large. */
 static int check_and_split(struct checker *k, size_t i)
 {
     struct run *r = k->run;
@@ -404,7 +408,8 @@ static int check_write(struct run *r, const struct planned *c)
                                     prefix[0] ? "" : "?dry_run=true");
     int status = directory_send_request(r, c->after ? "PUT" : "DELETE", path,
                                         c->after ? c->after->value : SPAN_NONE, &answer);
-    /* A 403 is an error only for apply, because a read-only user may run plan. */
+    /* A 403 is an error only for `confman apply`, because a read-only user may run `confman
+     * plan`. */
     bool is_apply = strcmp(r->options.of->name, "apply") == 0;
     if (status == EXIT_REFUSED && (r->http_status != 403 || is_apply))
         cli_error(status, "%s is refused:", directory_object_label(c->kind, c->name, &r->scratch));
@@ -555,7 +560,8 @@ const char *directory_advise_if_draft_impossible(struct run *r, bool rollout)
     int status = directory_send_request(
         r, "POST", directory_add_write_query_params(r, "/v1/rollouts?dry_run=true"),
         directory_build_txn_body(r, r->steps.items[0], false), &answer);
-    /* A 403 is no obstacle, because another user may run the apply. */
+    /* A 403 does not mean that the rollout is impossible, because a user with more permissions may
+     * run the apply. */
     if (status != EXIT_REFUSED || r->http_status == 403)
         return NULL;
     return arena_format(r->arena,
@@ -588,7 +594,9 @@ static int advise(struct run *r)
         draft |= r->reaches.items[i].approvals > 0;
         rollout |= r->reaches.items[i].rollout;
     }
-    /* Try a plain dry run, because guards exempt some changes, such as switching a flag off. */
+    /* No advice is needed if no guard requires a draft or a rollout, or if a dry run of the direct
+     * write succeeds. It can succeed because guards exempt some changes, such as switching a flag
+     * off. */
     if ((!draft && !rollout) ||
         (r->steps.n == 1 && dry_run(&plain, r->steps.items[0], "", &answer) == EXIT_DONE))
         return EXIT_DONE;

@@ -209,8 +209,8 @@ static void write_markdown_errors(const struct run *r, struct buf *out)
     buf_text(out, "```\n");
 }
 
-/* Names and values cannot close the Markdown code block, because any line that starts with a
- * backtick is indented by at least four spaces. */
+/* Prints the plan as Markdown, with the changes in a code block. A name or value cannot end that
+ * block early, because any line that starts with a backtick is indented by at least four spaces. */
 void directory_print_plan_markdown(struct run *r, bool valid)
 {
     struct buf b;

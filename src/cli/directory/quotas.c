@@ -15,7 +15,8 @@ static int64_t stored_bytes(const struct object *x, struct span key, struct aren
     return x ? (int64_t)(key.len + put.value.len) : 0;
 }
 
-/* Returns what a transaction adds below a prefix, without its change logs. */
+/* Returns how many keys and bytes a step adds under a prefix. Change log messages are not
+ * counted. */
 static struct usage find_growth(struct step step, struct span prefix, struct arena *arena)
 {
     struct usage u = { 0 };
@@ -32,7 +33,8 @@ static struct usage find_growth(struct step step, struct span prefix, struct are
     return u;
 }
 
-/* As on the server, a step that does not add to the usage is accepted even above the limit. */
+/* Checks that every step of the plan fits into one quota. As on the server, a step that does not
+ * increase the usage is accepted even above the limit. */
 static int check_quota(struct run *r, const struct jdoc *quota, struct arena *arena)
 {
     static const char *const units[] = { "keys", "bytes" }, *const limits[] = { "max_keys",

@@ -1,7 +1,7 @@
-/* Converts a role to a normal form, so that it can be compared. The server stores only permissions
- * on key ranges, and different grants can produce the same permissions. The role is therefore
- * expanded to permissions, and then written as the grants that those cover, followed by any
- * remaining permissions. */
+/* Converts a role to a normal form, so that two roles can be compared. Comparing their grants would
+ * not work: the server stores only permissions on key ranges, and different grants can produce the
+ * same permissions. So the role is first expanded to permissions. The normal form lists the grants
+ * that these permissions add up to, followed by any permissions left over. */
 #include <stdlib.h>
 #include "api/rest/access/access.h"
 #include "base/text.h"
@@ -9,7 +9,7 @@
 
 struct permissions {
     struct auth_permission items[REST_GRANTS_MAX];
-    /* For each permission: true once a grant that gives exactly this permission was written. */
+    /* For each permission: true once the output has a grant that gives exactly this permission. */
     bool granted[REST_GRANTS_MAX];
     size_t n;
 };
@@ -40,7 +40,8 @@ static int compare_ranges(const void *left, const void *right)
     return order ? order : span_compare(a->range_end, b->range_end);
 }
 
-/* Returns the index of the permission that includes p on the same range, or -1. */
+/* Returns the index of the permission in `all` that has the same key range as `p` and allows at
+ * least as much, or -1. */
 static ptrdiff_t find_including(const struct permissions *all, const struct auth_permission *p)
 {
     const struct auth_permission *has = bsearch(p, all->items, all->n, sizeof(*p), compare_ranges);

@@ -219,8 +219,8 @@ static uint64_t evaluate_rule(struct state *s, const struct environment_node *e,
     return faults;
 }
 
-/* Validates a flag's prerequisites. An error within a prerequisite is passed on to the dependent
- * flag only if it is a cycle. */
+/* Validates a flag's prerequisites and returns FAULT_ bits. Indirect prerequisites are checked only
+ * for cycles; their other errors do not count against this flag. */
 static uint64_t evaluate_prerequisites(struct state *s, struct environment_node *e,
                                        const struct jdoc *flag, int depth)
 {

@@ -1,4 +1,5 @@
-/* state: the cluster as it is after some of a plan's changes, those with `simulated` set. */
+/* state: simulates the cluster's state partway through a plan. The changes whose `simulated` field
+ * is set count as applied. */
 #pragma once
 #include "base/map.h"
 #include "cli/directory/directory_int.h"
@@ -8,7 +9,7 @@ enum {
     FAULT_ABSENT = 2,  /* the value does not exist yet, but will after the last change */
     FAULT_REFERENCE = 4,
     FAULT_CYCLE = 8,
-    FAULT_RULE = 16,   /* a shared rule gives a variant that the flag lacks */
+    FAULT_RULE = 16,   /* a shared rule selects a variant that the flag does not define */
     FAULT_SCHEMA = 32, /* the first of the bits for schema violations, one for each schema */
 };
 
@@ -18,8 +19,8 @@ struct environment_node {
     struct environment_node *parents[2]; /* the parent before and after `change` is applied */
     bool described;  /* the directory owns or defines objects in this environment */
     bool reparented; /* the apply changes this environment's ancestors */
-    /* This environment, and its possible descendants in which the directory owns or defines
-     * objects. */
+    /* This environment, and the environments that may inherit from it. The latter are listed only
+     * if the directory owns or defines objects in them. */
     VEC(struct environment_node *) heirs;
 };
 
@@ -41,7 +42,8 @@ struct evaluation {
 struct state {
     struct run *run;
     struct arena arena, scratch;
-    /* A store with the objects last looked up, so that the server's code can evaluate them. */
+    /* An in-memory store. Objects are copied into it as they are looked up, so that the server's
+     * own code can evaluate them. */
     struct kv *kv;
     struct map parsed;
     /* Configs added by plan_simulation_add_configs. If the directory does not define one, its value

@@ -1,16 +1,19 @@
-/* Writes YAML that YAML 1.1 and 1.2 read alike, except for some spellings of numbers. */
+/* Writes YAML that has the same meaning in YAML 1.1 and 1.2, except for some spellings of
+ * numbers. */
 #include "cli/directory/yaml_text.h"
 #include <strings.h>
 #include "base/text.h"
 
-/* False for what YAML 1.2.2 (5.1) forbids, and for what YAML 1.1 treats as a line break. */
+/* False for a character that must be escaped: one that YAML 1.2.2 forbids (section 5.1), or one
+ * that YAML 1.1 treats as a line break. */
 static bool is_printable(uint32_t c)
 {
     return c >= 0x20 && (c < 0x7f || c >= 0xa0) && c != 0x2028 && c != 0x2029 && c != 0xfeff &&
            c != 0xfffe && c != 0xffff;
 }
 
-/* An invalid byte reads as U+FFFD. */
+/* Decodes the first UTF-8 character of `s` into *c and returns its length. An invalid byte is
+ * decoded as U+FFFD. */
 static size_t next_character(struct span s, uint32_t *c)
 {
     size_t n = utf8_decode(s, c);
@@ -59,8 +62,8 @@ void yaml_text_write_string(struct span s, struct buf *out)
     buf_u8(out, '"');
 }
 
-/* True for a text of several lines that a literal block keeps exactly, even in an editor that
- * removes spaces at the ends of lines. */
+/* True if the text has several lines and can be written as a YAML literal block ("|") without being
+ * changed, even by an editor that removes trailing spaces. */
 static bool suits_block(struct span s)
 {
     uint32_t c = 0, previous = 0;
@@ -100,7 +103,8 @@ static bool has_children(const struct jdoc *v)
 
 static void write_value(const struct jdoc *v, int depth, struct buf *out);
 
-/* With `continues`, the first child goes on the current line, after the dash of a list item. */
+/* Writes the fields of an object or the items of a list. If `continues` is set, the first one goes
+ * on the current line, after the dash of a list item. */
 static void write_children(const struct jdoc *v, int depth, bool continues, struct buf *out)
 {
     for (uint32_t i = 0; i < v->n; i++) {

@@ -1,5 +1,6 @@
-/* Fuzzes the YAML writer and locator: what the reader accepts is written so that it reads the same
- * again. Fuzz targets link nothing from cli/, so the source is included. */
+/* Fuzzes the YAML writer and yaml_locate_json_pointer. Any value that the reader accepts must be
+ * unchanged after it is written and read again. The writer's source file is included here, because
+ * fuzz targets link nothing from cli/. */
 #include "cli/directory/yaml_text.c"
 #include "base/check.h"
 #include "wire/docfile/docfile.h"
@@ -24,7 +25,8 @@ static void check_round_trip(const struct jdoc *value, struct arena *arena)
     yaml_text_write_field(SPAN("v"), value, 0, &b);
     struct span text = arena_take(arena, &b);
     yaml_locate_json_pointer(text, SPAN("/v/0/a~1b"), &line, &column);
-    /* The reader has limits on nesting, keys and numbers; the export then writes JSON. */
+    /* Skip values that exceed the YAML reader's limits on nesting, keys or numbers. An export
+     * writes such values as JSON instead. */
     if (!has_long_number(value) &&
         docfile_read(text, (struct docfile_options){ .format = DOCFILE_YAML }, arena, &again) ==
             ERR_OK)

@@ -22,9 +22,9 @@ static void disconnect(struct move *m)
     m->rest.client = m->consul.client = NULL;
 }
 
-/* Connects to the REST API and the Consul API. The Consul API has no login, so it uses the token
- * from the REST login. Listing the roles verifies that the user has the role root, so that no
- * planned write can lack a permission. */
+/* Connects to confman's REST API and to its Consul API. The Consul API has no login, so it uses the
+ * token from the REST login. Also checks that the user has the role root, by listing the roles, so
+ * that no planned write can fail for lack of permission. */
 static int connect_both(struct move *m)
 {
     struct span answer;
@@ -530,7 +530,8 @@ int import_migrate_from_consul(struct import_collector *source)
     *consul = m.rest.options;
     consul->endpoint = option_text(source->o, "to");
     consul->user = consul->password_file = consul->consistency = consul->failover = NULL;
-    /* A member with TLS can serve the Consul API without it, for clients that never used TLS. */
+    /* Drop the TLS options if --to is an http:// address. A member that uses TLS for its other APIs
+     * can still serve the Consul API in plaintext, for existing Consul clients. */
     if (span_starts(span_text(consul->endpoint), SPAN("http://")) &&
         !strchr(consul->endpoint, ',')) {
         consul->cacert = consul->cert = consul->key = NULL;

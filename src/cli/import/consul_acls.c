@@ -29,7 +29,7 @@ struct acls {
     json_t *planned;   /* the names of the roles and accounts that were looked at */
 };
 
-/* One token that is being translated. */
+/* One Consul ACL token that is being converted to a service account. */
 struct token {
     struct acl acl;
     struct buf label;  /* the names of the token's policies and identities */
@@ -193,9 +193,10 @@ static struct span plan_role(struct acls *x, struct span label, struct span perm
     return span_text(name);
 }
 
-/* Reports, as not imported, Consul ACL rules that allow writing a node whose name confman treats as
- * an IP address, such as a member's name. Such a rule would have no effect, because confman stores
- * that node under its address, or under NAME-agent if it has an agent. */
+/* Reports the Consul ACL rules that cannot be imported because of their node name. confman maps
+ * some node names, such as a member's name, to an IP address. It stores such a node under that
+ * address, or under NAME-agent if the node has an agent, so a write rule for the name itself would
+ * have no effect. */
 static void omit_rules_on_addresses(struct move *m, const struct acl *a)
 {
     struct catalog_address ip;
@@ -243,9 +244,9 @@ static bool has_role(const struct jdoc *roles, struct span name)
     return false;
 }
 
-/* Encodes a service account with its imported roles. Keeps the roles that an operator has added,
- * and whether the account is disabled. Returns an empty span if the account already has the
- * imported roles. */
+/* Encodes a service account with its imported roles. An existing account keeps any roles that an
+ * operator has added, and stays disabled if it was. Returns an empty span if the account already
+ * has the imported roles. */
 static struct span encode_account(struct move *m, const struct token *t, const struct jdoc *old)
 {
     const struct jdoc *held = migration_get_json_array(old, "roles");
@@ -274,8 +275,8 @@ static struct span encode_account(struct move *m, const struct token *t, const s
     return same && imported == t->n_roles ? SPAN_NONE : body;
 }
 
-/* Plans the service account for a token. Only a new account gets the token as its API key, so a key
- * that was revoked in confman stays revoked. */
+/* Plans the service account for a Consul token. The token becomes the account's API key only if the
+ * account is new, so that a repeated import does not restore a key that was revoked in confman. */
 static void plan_account(struct move *m, const struct token *t, const struct consul_token *key,
                          const char *token_name, int64_t expires_ms)
 {
@@ -311,7 +312,8 @@ static const char *name_token(struct move *m, const struct jdoc *token)
                         migration_printable_field(m, token, "Description"));
 }
 
-/* Sets *expires_ms to 0 for a token that never expires. */
+/* True if the Consul token has expired, or its expiry time cannot be parsed. Sets *expires_ms to
+ * that time, or to 0 if the token never expires. */
 static bool has_expired(const struct jdoc *token, int64_t *expires_ms)
 {
     struct span end = jdoc_get_text(token, "ExpirationTime");
@@ -447,7 +449,7 @@ void migration_plan_acls(struct move *m)
         struct span accessor = jdoc_get_text(&all->items[i], "AccessorID");
         struct token t = { .acl = x.settings };
         int64_t expires_ms;
-        /* Consul refuses to read an expired token. */
+        /* Check the expiry first, because Consul rejects a request to read an expired ACL token. */
         if (has_expired(&all->items[i], &expires_ms)) {
             migration_skip_item(m, "token", name_token(m, &all->items[i]), "it has expired");
             continue;

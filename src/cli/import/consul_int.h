@@ -53,7 +53,8 @@ bool migration_json_equal(const struct jdoc *a, const struct jdoc *b);
 /* Adds a write to the plan. If confman's Consul API would reject it, skips it and reports the API's
  * reason. */
 void migration_plan_write(struct move *m, struct move_write w);
-/* Parses a write of the Consul API as the server would. If that fails, leaves the item out. */
+/* Parses a planned Consul API write with the server's own parser. If that fails, excludes the item
+ * from the import and returns false. */
 bool migration_parse_write_request(struct move *m, const struct move_write *w,
                                    struct consul_call *out);
 __attribute__((format(printf, 2, 3))) void migration_warn(struct move *m, const char *format, ...);

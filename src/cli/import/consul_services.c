@@ -12,7 +12,7 @@ struct instance {
     struct span id, address; /* the instance's ID, and the address of its node */
     bool has_agent;
     struct span node_name; /* the node's name in confman */
-    bool by_address;       /* confman maps the node's name to the address `ip`. */
+    bool by_address; /* true if confman maps the node's name to an IP address, which is in `ip` */
     struct catalog_address ip;
 };
 
@@ -130,8 +130,8 @@ static struct span encode_registration(struct move *m, const struct instance *i)
 
 /* ---- checks that will not work as they do in Consul ---- */
 
-/* Returns why the members are likely to fail this check, or NULL. Applies those rules of
- * node/health/probe_address.c that do not depend on the members' settings. */
+/* Returns why this health check is likely to fail when confman's members run it, or NULL. Applies
+ * those rules of node/health/probe_address.c that do not depend on the members' settings. */
 static const char *predict_failure(struct move *m, const struct instance *i,
                                    const struct catalog_check *c)
 {
@@ -166,8 +166,9 @@ static const char *predict_failure(struct move *m, const struct instance *i,
                                 : "it resolves to the instance's address or one in --probe-allow");
 }
 
-/* Warns if an imported check may turn critical or deregister its instance. Unlike Consul's servers,
- * confman runs the checks of catalog/register and acts on their results. */
+/* Warns if an imported check may turn critical or deregister its instance. That can happen because
+ * confman runs the checks that are registered through /v1/catalog/register, whereas Consul's
+ * servers only store them. */
 static void warn_about_check(struct move *m, const struct instance *i, const char *name,
                              const struct consul_external_check *external)
 {
@@ -220,8 +221,9 @@ static void warn_about_port_check(struct move *m, const struct instance *i, cons
             name);
 }
 
-/* Warns that `confman agent` will remove the instances that its files do not define. All instances
- * are listed, because Consul's catalog does not say which came from a file. */
+/* Warns that `confman agent`, once it takes over a node, removes the instances that are not in its
+ * definition files. The warning lists all of the node's instances, because Consul's catalog does
+ * not say which came from a file. */
 static void warn_about_takeover(struct move *m, json_t *ids_by_node)
 {
     const char *node;
@@ -250,8 +252,8 @@ static void note_for_takeover(struct move *m, const struct instance *i, json_t *
 
 /* ---- planning ---- */
 
-/* Plans the registration of an instance, unless confman already has it. Its host may have
- * registered it since an earlier import. */
+/* Plans the registration of an instance. An instance that confman already has is left alone,
+ * because its own host may have registered it since an earlier import. */
 static void plan_instance(struct move *m, const struct jdoc *entry, const struct jdoc *existing,
                           json_t *ids_by_node)
 {

@@ -178,8 +178,8 @@ static int import(const struct options *o, struct arena *arena, const json_t *fi
     return status;
 }
 
-/* Numbers in flagd files keep their exact text. Numbers in other systems' formats are parsed,
- * because the conversion computes with them. */
+/* Runs `confman flag import`. Numbers in flagd files keep their exact text. Numbers in other
+ * systems' formats are parsed, because converting those formats needs arithmetic. */
 int flag_import(const struct options *o, struct arena *arena)
 {
     const char *name = o->n_args > 1 ? o->args[1] : "-",

@@ -318,7 +318,7 @@ struct apollo_import {
     /* Apollo clusters are keyed by their lower-case names, which are also used in confman's
      * environment names. */
     json_t *apps;     /* each Apollo cluster's original name, by application and environment */
-    json_t *clusters; /* the set of the clusters of all applications, by environment */
+    json_t *clusters; /* for each environment, the Apollo clusters that any application has */
     json_t *noted;
 };
 
@@ -339,9 +339,10 @@ static void list_clusters(struct apollo_import *a, const char *app)
     }
 }
 
-/* Imports an application's clusters in one Apollo environment. For each cluster that the
- * application lacks, its default cluster is copied, because Apollo's clients fall back to it.
- * Inheritance would be wrong, because a cluster's release replaces the default as a whole. */
+/* Imports an application's Apollo clusters in one Apollo environment. If other applications have a
+ * cluster that this one lacks, this application's "default" cluster is copied in its place, because
+ * Apollo's clients fall back to "default". confman's inheritance cannot be used for that: it works
+ * key by key, whereas an Apollo cluster's release replaces the default release as a whole. */
 static void import_environment(struct apollo_import *a, const char *app, const char *env,
                                json_t *own)
 {
@@ -374,8 +375,8 @@ static void import_app(struct apollo_import *a, const char *app)
     }
 }
 
-/* After a 403, skips an application that the token may not read. If the import also deletes
- * configs, it fails instead, because a lost permission would otherwise delete the application's
+/* After a 403, skips an application that the Apollo token may not read. An import that also deletes
+ * configs fails instead, because it would treat the unreadable application as empty and delete its
  * configs. */
 static void skip_if_unauthorized(struct apollo_import *a, const char *app)
 {
@@ -461,8 +462,8 @@ static const struct jdoc *nacos_page(struct http_source *s, const char *tenant, 
                  "data");
 }
 
-/* Imports one config and returns its name. Nacos encrypts the content of a data id that starts with
- * "cipher-". */
+/* Imports one Nacos config and returns its name. Nacos encrypts configs whose data ID starts with
+ * "cipher-", so these are imported as references to secrets. */
 static const char *nacos_import_config(struct http_source *s, const char *tenant,
                                        const struct jdoc *item, bool v3)
 {
@@ -482,8 +483,9 @@ static const char *nacos_import_config(struct http_source *s, const char *tenant
     return name;
 }
 
-/* Pages shift if Nacos is written to during the read, so the distinct names received are counted
- * and compared with the total. */
+/* Reads all configs from Nacos, page by page. A concurrent write to Nacos can shift the pages, so
+ * that a config is missed. To detect that, the number of distinct names received is compared with
+ * the total that Nacos reports. */
 void import_read_nacos(struct import_collector *h)
 {
     struct http_source s = { .h = h };

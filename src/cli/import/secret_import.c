@@ -568,8 +568,8 @@ static void copy_engines(struct import *im, bool auth)
 
 /* ---- identities ---- */
 
-/* Reports a Vault identity entity only if it affects access, because Vault creates an entity for
- * every login name. */
+/* Reports a Vault identity entity as not imported, but only if it affects access. Vault creates an
+ * entity for every login name, so listing all of them would flood the report. */
 static void report_entity(struct import *im, const char *path)
 {
     json_t *entity = read_optional(im, path, "");

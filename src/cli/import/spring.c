@@ -39,14 +39,15 @@ struct repository {
     int depth;
     VEC(struct source_file) files;
     json_t *stems, *profiles; /* JSON objects used as sets */
-    /* Keyed by profile, application and property; the values are strings that contain JSON. */
+    /* The property values as JSON text, keyed by profile, application and property name. */
     json_t *values;
-    /* An index of `values`, so that adding a document takes time proportional to its own size.
-     * Keyed by profile, property name up to the first index, application, and full property
-     * name. */
+    /* An index of `values`, so that the time to add a document depends only on that document's
+     * size. Its four levels of keys are the profile, the property name before its first list index
+     * ("hosts" for "hosts[0].port"), the application, and the full property name. */
     json_t *index;
-    /* The properties that documents with a profile condition have set. Keyed by application (or
-     * ANY), then by property name up to the first index. */
+    /* The properties that were set by documents with a profile condition. Keyed by application (or
+     * ANY), then by the property name before its first list index, such as "hosts" for
+     * "hosts[0].port". */
     json_t *conditional;
     /* Keyed like `values`: the number of the document that set each property. See record_number. */
     json_t *numbers;
@@ -184,8 +185,9 @@ static void note_merged_folders(struct repository *r)
     json_decref(seen);
 }
 
-/* Spring's precedence, lowest first: files without a profile, then those with one; within each, the
- * shared files, then the application's. */
+/* Returns a file's rank in Spring's order of precedence; a higher rank wins. Files for a profile
+ * rank above files without one. Within each of those groups, an application's own files rank above
+ * the shared files. */
 static int rank_of(const struct source_file *f)
 {
     int own =
@@ -206,7 +208,8 @@ static int by_rank(const void *a, const void *b)
  * without a profile. So adding a document also removes whatever /spring would wrongly
  * rank above it. */
 
-/* Returns the length of the name before its first index: 5 for "hosts[0].port" and for "hosts". */
+/* Returns the length of a property name before its first list index: 5 for both "hosts[0].port" and
+ * "hosts". */
 static size_t root_len(const char *name)
 {
     const char *at = strchr(name, '[');
@@ -247,8 +250,9 @@ static void remove_overridden(json_t *properties, json_t *indexed, const char *n
         json_object_clear(indexed);
 }
 
-/* Calls remove_overridden for every application in one profile. It is used when `name` is a
- * property shared by all applications, which overrides what each of them has set so far. */
+/* Calls remove_overridden for every application in one profile. This is needed when the property
+ * `name` is shared by all applications, because it then overrides the value that each application
+ * has set so far. */
 static void remove_from_all(json_t *applications, json_t *holders, const char *name)
 {
     const char *application;
@@ -289,9 +293,11 @@ static void add_document(struct repository *r, const char *profile, const char *
 
 /* ---- documents ---- */
 
-/* Records which document set each property. An application's documents are numbered from 1, lowest
- * precedence first. Documents in a profile's own file get 0. Those of the profile "default" get -1,
- * so that they override no other profile. `profile` is NULL for a document that always applies. */
+/* Records, for each property of the document, a number that identifies the document and its
+ * precedence. An application's documents are numbered from 1, lowest precedence first. There are
+ * two exceptions. Documents in a profile's own file, such as shop-dev.yml, get 0. Documents for the
+ * profile "default" get -1, so that they override no other profile. `profile` is NULL for a
+ * document that always applies. */
 static void record_number(struct repository *r, const char *profile, const struct source_file *f,
                           json_t *document)
 {
@@ -318,7 +324,8 @@ static void record_number(struct repository *r, const char *profile, const struc
     }
 }
 
-/* Compares a name with one in lowercase letters and dots. Spring ignores case, "-" and "_". */
+/* True if the property name equals `uniform` when letter case, "-" and "_" are ignored, as they are
+ * in Spring. `uniform` must consist of lowercase letters and dots. */
 static bool is_named(struct span name, const char *uniform)
 {
     for (size_t i = 0; i < name.len; i++)
@@ -377,8 +384,8 @@ static char *take_condition(json_t *document, struct arena *arena)
     return profiles[strspn(profiles, "[]\" ")] ? profiles : NULL;
 }
 
-/* Prints a note about properties with which Spring's server would find more files. confman does not
- * act on them. */
+/* Prints a note for each property that would make Spring's server load more files, such as
+ * spring.config.import. confman does not act on these properties. */
 static void note_directives(struct repository *r, const struct source_file *f, json_t *document)
 {
     const char *name;
@@ -451,7 +458,7 @@ static bool is_latin1(struct repository *r, const struct source_file *f, struct 
     return !marked;
 }
 
-/* Returns NULL, or an error message. */
+/* Parses one file of the repository. Returns NULL on success, or an error message. */
 static const char *parse_file(struct repository *r, const struct source_file *f, json_t *documents)
 {
     struct arena *arena = &r->h->scratch;
@@ -509,8 +516,8 @@ static void import_file(struct repository *r, const struct source_file *f)
 /* ---- converting properties to configs ---- */
 
 /* Prints a note if a property has several spellings, such as max-size and maxSize. Spring uses the
- * one from the file with the highest precedence, but that order is lost when files are merged. Both
- * are imported, because they may be different keys of a map. */
+ * spelling from the file with the highest precedence, but the import merges the files and loses
+ * that order. All spellings are imported, because they may be distinct keys of a map. */
 static void note_spellings(struct import_collector *h, json_t *own)
 {
     const char *name;
@@ -579,11 +586,12 @@ static void add_configs(struct import_collector *h, const char *profile, const c
     json_decref(slashed);
 }
 
-/* Adds the config "@on-profile". It maps properties to the number of the document that set them in
- * a multi-document file, where that number decides their precedence.
+/* Adds the config "@on-profile". For each property that was set in a multi-document file, it holds
+ * the number of the document that set it, if that number decides the property's precedence.
  *
- * If the application has documents with a profile condition, the config is written to "default"
- * even if it is empty. Its presence tells the /spring routes that such documents exist. */
+ * If the application has documents with a profile condition, the config is written to the
+ * environment "default" even if it is empty. Its presence tells the /spring routes that such
+ * documents exist. */
 static void add_numbers(struct repository *r, const char *profile, const char *application,
                         json_t *own)
 {

@@ -1,11 +1,12 @@
-/* Fuzzes the parsers of `import spring`. Any text is refused, or yields documents within the limit
- * whose values are JSON. Fuzz targets link nothing from cli/, so the parsers are included. */
+/* Fuzzes the parsers of `import spring`. A parser must either reject the input, or return documents
+ * that are within the size limit and whose values are valid JSON. The parsers' source files are
+ * included here, because fuzz targets link nothing from cli/. */
 #include "cli/import/spring_properties.c"
 #include "cli/import/spring_yaml.c"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-/* Fuzz targets do not link the command line, and print no warnings. */
+/* A stub that prints nothing, because fuzz targets are not linked with the CLI's own cli_error. */
 int cli_error(int status, const char *format, ...)
 {
     (void)format;

@@ -13,9 +13,10 @@ enum {
 };
 #define SPRING_FILE_TOO_LARGE "it is larger than 64 MiB with its aliases and names expanded"
 
-/* Parses a YAML file, which must be UTF-8. bytes_max limits the size of the documents, which
- * aliases and repeated names can make arbitrarily larger than the text. Adds a string to the array
- * `warnings` for each of the first few values whose spelling is changed by parsing. */
+/* Parses a YAML file, which must be UTF-8. bytes_max limits the size of the parsed documents,
+ * because aliases and repeated names can make them arbitrarily larger than the text. If parsing
+ * changes how a value is spelled, such as "010" to 8, a warning is added to the array `warnings`.
+ * Only the first few are reported. */
 const char *spring_parse_yaml(struct span text, size_t bytes_max, json_t *documents,
                               json_t *warnings, struct arena *arena);
 const char *spring_parse_properties(struct span text, size_t bytes_max, json_t *documents,

@@ -1,5 +1,6 @@
-/* Parses a .properties file as Spring Boot's OriginTrackedPropertiesLoader does. Beyond
- * java.util.Properties, it knows several documents in a file, and "name[]=a,b" for a list. */
+/* Parses a .properties file as Spring Boot's OriginTrackedPropertiesLoader does. That loader
+ * extends the format of java.util.Properties: a file can hold several documents, and "name[]=a,b"
+ * defines a list. */
 #include "base/format.h"
 #include "cli/import/spring_int.h"
 #include "wire/jdoc/jdoc.h"
@@ -81,7 +82,8 @@ static void add_property(struct properties_file *f, struct span name, struct spa
         set_text(f, name, value);
 }
 
-/* "#---" or "!---" starts a document, unless a comment is next to it. */
+/* Handles a comment line. The line "#---" or "!---" starts a new document, unless another comment
+ * comes right before or after it. */
 static void on_comment(json_t *documents, struct span line, bool follows_comment)
 {
     size_t n = json_array_size(documents);

@@ -1,5 +1,6 @@
-/* Reads YAML as Spring Boot does with SnakeYAML. It is a dialect of wire/yaml with the types of
- * YAML 1.1 without timestamps, in which "010", "on" and "12:30" have other values than in 1.2. */
+/* Reads YAML as Spring Boot does with SnakeYAML. It uses the parser of wire/yaml, but with the
+ * scalar types of YAML 1.1, except timestamps. For example, "010", "on" and "12:30" have different
+ * values in YAML 1.1 and 1.2. */
 #include <math.h>
 #include <regex.h>
 #include <stdlib.h>
@@ -50,7 +51,8 @@ static const char *without_underscores(const char *text, char out[NUMBER_BYTES_M
     return out;
 }
 
-/* Returns false if a number that is not decimal exceeds 64 bits. */
+/* Writes a YAML 1.1 integer in decimal. Returns false if the input is in another base and does not
+ * fit in 64 bits. */
 static bool write_integer(const char *text, struct buf *out)
 {
     const char *digits = text + (text[0] == '-' || text[0] == '+');
@@ -114,8 +116,8 @@ static void write_real(const char *text, struct buf *out)
         write_double(text[0] == '-' ? -value : value, out);
 }
 
-/* True if the scalar matches the type's pattern. Patterns are compiled on first use, because that
- * takes longer than reading a typical file. */
+/* True if the scalar matches the type's pattern. A pattern is compiled only when it is first
+ * needed, because compiling takes longer than reading a typical file. */
 static bool has_type(struct reader *r, const char *text, enum scalar_type type)
 {
     static const char *const first_bytes[TEXT] = { "~nN", "yYtToO", "nNfFoO", "-+0123456789",
@@ -197,7 +199,8 @@ static const char *write_key(void *context, const struct yaml_scalar *key, struc
 
 /* ---- documents ---- */
 
-/* Adds the values below v to the document, named by their paths. Returns false at the limit. */
+/* Adds the values nested in `v` to the document, as properties with dotted names such as "db.port".
+ * Returns false if the size limit is exceeded. */
 static bool flatten(struct reader *r, const struct jdoc *v, struct buf *name, json_t *document)
 {
     size_t len = name->len;

@@ -24,7 +24,8 @@
 #define LABEL_MARK "@"
 
 enum { PAUSE_MIN_MS = 1000, PAUSE_FACTOR = 4, CATCH_UP_PASSES_MAX = 10 };
-/* --follow compares everything once in this many passes, to undo edits made in confman. */
+/* With --follow, one pass in this many also sends the data that is unchanged at the source, to
+ * revert edits that were made in confman. */
 enum { COMPARE_EVERY = 5 };
 enum { DRY = 1, REPLACE = 2, SHOW = 4 };
 
@@ -188,8 +189,8 @@ static int dry_run_unit(struct import_state *m, const char *id, int64_t *changed
                      has_flags(id) ? "flags" : "configs");
 }
 
-/* Makes "default" the parent of an environment, because a Spring profile adds to the properties
- * that have no profile. */
+/* Makes "default" the parent of an imported environment, because in Spring each profile inherits
+ * the properties that are defined without a profile. */
 static int set_default_parent(struct import_state *m, const char *environment)
 {
     struct options quiet = *m->o, plain = *m->o;
@@ -324,7 +325,8 @@ static void on_interrupt(int number)
     _exit(EXIT_DONE);
 }
 
-/* Runs the import. Once the first pass has succeeded, --follow reports failures and retries. */
+/* Runs the import. A failure of the first pass ends the command. With --follow, a failure of a
+ * later pass is only reported, and the next pass tries again. */
 static int run(struct import_state *m)
 {
     int64_t changed;
@@ -371,8 +373,8 @@ static int read_credentials(struct import_collector *h, struct arena *arena)
     return status;
 }
 
-/* Rejects a prefix that looks like a Spring label (a Git branch), but that /spring would never
- * read. */
+/* Rejects a --below prefix that looks like a Spring label (a Git branch, written as "@LABEL/"), but
+ * that the /spring routes would never serve. */
 static int check_label(const struct import_state *m)
 {
     struct span label = span_text(m->below ? m->below : "");
