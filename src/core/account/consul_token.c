@@ -10,7 +10,9 @@ bool consul_token_derive(struct span secret, void (*sha256)(struct span data, ui
 {
     uint8_t digest[ACCOUNT_HASH], name[2 * NAME_BYTES];
     struct buf b;
-    /* Reject confman's own tokens. Its login tokens and Vault tokens all contain a dot. */
+    /* Reject a secret that is too short, or that could be one of confman's own tokens. confman's
+     * login tokens and Vault tokens contain a dot, and its API keys start with
+     * ACCOUNT_TOKEN_PREFIX. */
     if (secret.len < CONSUL_TOKEN_SECRET_MIN || memchr(secret.data, '.', secret.len) ||
         span_starts(secret, SPAN(ACCOUNT_TOKEN_PREFIX)))
         return false;

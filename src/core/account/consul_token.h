@@ -1,7 +1,8 @@
-/* consul_token: maps the secret of an imported Consul token to a key of a service account.
+/* consul_token: maps the secret of an imported Consul token to an API key of a service account.
  *
- * The account's name and the key are derived from the secret by hashing, so the server needs no
- * index and stores only what it stores of any other key. The derivation is permanent. Pure. */
+ * The account's name and the API key are derived from the secret by hashing. The server therefore
+ * needs no index of Consul tokens, and stores only a hash, as for any other API key. The derivation
+ * must never change, or imported tokens would stop working. This module does no I/O. */
 #pragma once
 #include "core/account/account.h"
 
@@ -14,7 +15,7 @@ enum { CONSUL_TOKEN_SECRET_MIN = 22 };
 
 struct consul_token {
     struct span account;
-    struct span key;            /* "cmk_..." */
+    struct span key;            /* the derived API key, "cmk_..." */
     uint8_t hash[ACCOUNT_HASH]; /* hash of the API key's secret, as the account stores it */
 };
 

@@ -105,7 +105,8 @@ void ca_build_trust_bundle(const struct authority *a, struct arena *arena,
 enum authority_task ca_next_rotation_task(const struct authority *a, int64_t now_s)
 {
     const struct authority_signer *s = &a->signers[0];
-    /* Advance early if the old issuer has expired, because its certificates have expired too. */
+    /* During a rotation, advance to the next step at the step's deadline. Advance earlier if the
+     * old issuer has expired, because all certificates that it signed have then expired too. */
     if (a->step != AUTHORITY_STEADY)
         return now_s >= a->step_until_s || now_s >= s->issuer_until_s ? AUTHORITY_ADVANCE
                                                                       : AUTHORITY_WAIT;
@@ -120,7 +121,8 @@ enum authority_task ca_next_rotation_task(const struct authority *a, int64_t now
 void ca_advance_rotation(struct authority *a, int64_t now_s, bool forced)
 {
     a->epoch++;
-    /* Never move the step's deadline earlier: certificates issued before may have a longer TTL. */
+    /* Never move the rotation step's deadline earlier: certificates that were already issued may
+     * have a longer TTL than the current setting. */
     if (a->step_until_s < now_s + a->ttl_s)
         a->step_until_s = now_s + a->ttl_s;
     if (a->step++ < AUTHORITY_SWITCHED)
@@ -142,7 +144,8 @@ bool ca_is_revoked(const struct authority *a, struct span serial)
 bool ca_revoke_serial(struct authority *a, struct span serial, int64_t now_s, bool drop)
 {
     size_t kept = 0;
-    /* Even a trusted clock can be wrong, so an expired serial stays until its place is needed. */
+    /* Drop an expired certificate's serial number only if the list is full. Even a trusted clock
+     * can be wrong, so a certificate that looks expired may still be valid. */
     drop = drop && a->n_revoked == AUTHORITY_REVOKED_MAX && !ca_is_revoked(a, serial);
     for (size_t i = 0; i < a->n_revoked; i++)
         if (drop && a->revoked_until_s[i] <= now_s) {

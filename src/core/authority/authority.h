@@ -82,15 +82,17 @@ enum authority_task ca_next_rotation_task(const struct authority *a, int64_t now
 void ca_advance_rotation(struct authority *a, int64_t now_s, bool forced);
 
 bool ca_is_revoked(const struct authority *a, struct span serial);
-/* Revokes a serial. With `drop`, a full list drops its oldest serial that has expired. Returns
- * false if AUTHORITY_REVOKED_MAX is reached. */
+/* Adds a certificate's serial number to the revocation list. Returns false if the list already has
+ * AUTHORITY_REVOKED_MAX other entries. If `drop` is set, a full list first makes room by removing
+ * the oldest entry whose certificate has expired. */
 bool ca_revoke_serial(struct authority *a, struct span serial, int64_t now_s, bool drop);
 
 /* A join token's record. */
 struct authority_join {
     struct span service; /* "NS/SERVICE" */
     int64_t uses, until_s;
-    /* Hash of the last CSR that used the token, so that a retry does not use it up again. */
+    /* Hash of the last CSR that used this join token, so that a retry of that CSR does not count as
+     * another use. */
     struct span last;
 };
 bool ca_decode_join_token(struct span value, struct authority_join *out);
@@ -126,7 +128,7 @@ struct authority_region {
     bool stored;     /* false if the region has no record, as with an older release */
     int64_t version; /* increases when the revocation lists that this region distributes change */
     int64_t lists_mark;   /* hash of all the revocation lists that this region distributes */
-    int64_t serials_mark; /* hash of the serials on this region's own lists */
+    int64_t serials_mark; /* hash of the serial numbers on this region's own revocation lists */
     /* epoch is the latest CA rotation step that this region has seen. epoch_until_s is when the
      * certificates that it issued in earlier steps expire. */
     int64_t epoch, epoch_until_s;

@@ -204,8 +204,9 @@ static void note_issuers(const struct authority *a, struct authority_regions *al
             own->known[own->n_known++] = hash_of(one->certificate);
             mark ^= hash_of(one->revocations);
         }
-    /* The version is at least the current Unix time, so that it increases even if the region has
-     * lost its record. */
+    /* Raise the version if the revocation lists have changed. The new version is at least the
+     * current Unix time, so that it exceeds all earlier ones even if the region has lost its
+     * record. */
     if (mark != own->lists_mark)
         own->version = own->version < now_s ? now_s : own->version + 1;
     own->lists_mark = mark;

@@ -36,7 +36,7 @@ enum {
 };
 
 struct balance_target {
-    /* Written by calls, on any thread. */
+    /* The next four fields are updated by any thread that sends a call to this target. */
     _Atomic int32_t calls;     /* number of calls in flight to this target */
     _Atomic uint32_t failures; /* consecutive failures; evaluated by balance_update_ejections */
     _Atomic uint32_t mean_us;  /* mean latency; 0 if unknown */

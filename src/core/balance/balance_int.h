@@ -4,8 +4,9 @@
 #include "core/balance/balance.h"
 
 /* The hash ring is divided into 2^18 equal sectors, and a hash is rounded down to the start of its
- * sector, so a large ring can store the target of each sector in an array. A pick then reads one
- * 512 KB array instead of two arrays of 3 MB in total, which would miss the CPU cache. */
+ * sector. This lets a large ring store the target of each sector in one 512 KB array (`owners`).
+ * Without it, a pick would read `first` and `points`, which take 3 MB together and would miss the
+ * CPU cache. */
 enum { BALANCE_SECTOR_BITS = 18 };
 
 struct balance_slot {
@@ -28,8 +29,9 @@ struct balance_table {
     struct balance_point *points; /* sorted; for BALANCE_HASH and BALANCE_ROUND */
     /* For BALANCE_HASH: the first point at or after the start of each bucket of the ring. */
     uint32_t *first;
-    int part_bits; /* number of high bits of a position that select its bucket */
-    /* For each sector of the hash ring, the index of its slot; NULL unless the ring is large. */
+    int part_bits; /* how many high bits of a hash ring position select its bucket in `first` */
+    /* A lookup table for a large hash ring: for each sector of the ring, the index in `slots` of
+     * the target that owns it. NULL for a small ring. */
     uint16_t *owners;
     /* The child tables of a table that splits traffic; such a table has no slots of its own. */
     struct balance_table *parts, *next_part;
@@ -37,7 +39,7 @@ struct balance_table {
     uint64_t shares; /* sum of all shares */
 };
 
-/* Spreads similar numbers, such as user IDs, far apart on the ring. */
+/* Hashes a number, so that similar inputs, such as user IDs, land far apart on the hash ring. */
 static inline uint64_t balance_mix_hash(uint64_t x)
 {
     x ^= x >> 30;

@@ -21,7 +21,8 @@ static void setup(size_t n)
     }
 }
 
-/* Each call ends before the next one begins. */
+/* Picks a target `picks` times, and counts the results in `picked`. No calls are in flight, as if
+ * each ended before the next began. */
 static void pick_many(const struct balance_table *t, int picks)
 {
     for (int i = 0; i < picks; i++) {
@@ -92,7 +93,8 @@ TEST(balance_round_is_even)
 }
 
 /* With two targets the less loaded one is always picked. With many targets and 1,000 calls in
- * flight, none is more than a few above the mean, where random picks would reach 130. */
+ * flight, no target has more than a few calls above the mean. With purely random picks, the busiest
+ * would have about 130 calls. */
 TEST(balance_least_levels)
 {
     setup(2);
@@ -123,10 +125,11 @@ TEST(balance_fastest)
     for (int i = 0; i < 3; i++)
         balance_record_latency(&targets[i], i == 1 ? 1000 : 10000, 100, false);
     pick_many(t, PICKS);
-    EXPECT(picked[1] > PICKS * 0.5);                        /* it wins whenever it is a candidate */
+    EXPECT(picked[1] > PICKS * 0.5); /* the fastest target wins whenever it is a candidate */
     balance_record_latency(&targets[1], 50000, 200, false); /* the mean rises at once */
     EXPECT(targets[1].mean_us == 50000);
-    balance_record_latency(&targets[1], 100, 300, true); /* a quick failure does not lower it */
+    /* A quick failure does not lower the mean. */
+    balance_record_latency(&targets[1], 100, 300, true);
     EXPECT(targets[1].mean_us == 50000);
     balance_record_latency(&targets[1], 1000, 5200, false); /* the mean falls slowly */
     EXPECT(targets[1].mean_us == 25500);
@@ -159,8 +162,8 @@ TEST(balance_ring_keeps_its_place)
     balance_free_table(t);
 }
 
-/* A weight of 400 makes the ring large enough for an owner list. Without that target the ring is
- * small. */
+/* Large and small hash rings use different lookups, which must pick the same targets. The large
+ * ring here is the small one plus a target of weight 400. */
 TEST(balance_large_ring_agrees_with_small_one)
 {
     setup(N);
@@ -241,8 +244,8 @@ TEST(balance_ejects)
     EXPECT(balance_update_ejections(all, 3, &usual, 92000, &next_ms));
     fail(&targets[1], 5); /* after 20 s without ejection */
     EXPECT(balance_update_ejections(all, 3, &usual, 112000, &next_ms) && next_ms == 112000 + 30000);
-    EXPECT(balance_update_ejections(&all[1], 1, &usual, 113000, &next_ms) &&
-           !targets[1].out); /* the last remaining target is restored */
+    /* An ejected target is restored if it is the only one. */
+    EXPECT(balance_update_ejections(&all[1], 1, &usual, 113000, &next_ms) && !targets[1].out);
     fail(&targets[1], 50);
     EXPECT(!balance_update_ejections(&all[1], 1, &usual, 113000, &next_ms));
 }

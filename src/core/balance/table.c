@@ -7,7 +7,8 @@ enum {
     /* Limit on the points of a hash ring or round-robin cycle; beyond it, each target gets
      * fewer. */
     POINTS_MAX = 1 << 18,
-    /* A ring with more points than this also gets an array of each sector's target. */
+    /* A hash ring with more points than this also gets `owners`, an array that maps each sector of
+     * the ring to its target. */
     POINTS_CACHED = 1 << 15,
     SHARE_ONE = 1 << 16,
     /* The caller's zone gets all calls while at least 1 / 1.4 (71%) of its instances are
@@ -67,8 +68,8 @@ static void make_alias(struct balance_table *t, struct alloc *alloc)
             work[small++] = high;
         }
     }
-    /* Rounding can leave slots that were not paired with another. Give them the highest threshold,
-     * so that a pick that lands on them is not redirected. */
+    /* Rounding can leave slots without an alias (`other`). Give them the highest threshold, so that
+     * a pick that lands on such a slot always stays there. */
     while (small)
         t->slots[work[--small]].threshold = UINT32_MAX;
     for (; large < t->n; large++)
@@ -113,7 +114,8 @@ static uint64_t gcd(uint64_t a, uint64_t b)
 /* Returns how many positions a target with this share of the calls gets on the hash ring or in the
  * round-robin cycle. On a ring, the number depends only on the target's own share, so adding a
  * target does not move the others. For round robin, shares are reduced to the smallest integers
- * with the same ratio. Both are scaled down if `sum` exceeds POINTS_MAX. */
+ * with the same ratio. In either case the result is scaled down if `sum`, the total for all
+ * targets, exceeds POINTS_MAX. */
 static uint64_t points_of(const struct balance_table *t, uint32_t share, uint64_t unit,
                           uint64_t sum)
 {
@@ -147,7 +149,8 @@ static void make_points(struct balance_table *t, struct alloc *alloc)
     sort_points(t, alloc);
 }
 
-/* Divides the ring into buckets of about one point each, so that one lookup finds a position. */
+/* Divides the hash ring into equal buckets with about one point each, so that the point for a hash
+ * is found by an array lookup instead of a binary search. */
 static void make_buckets(struct balance_table *t)
 {
     uint32_t at = 0;

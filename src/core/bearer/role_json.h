@@ -1,4 +1,5 @@
-/* role_json: converts an AppRole from the binary form of cluster versions below 8 to JSON. Pure. */
+/* role_json: converts an AppRole to JSON from the binary form that cluster versions below 8 store.
+ * It does no I/O. */
 #pragma once
 #include "core/bearer/bearer.h"
 #include "wire/json/json.h"

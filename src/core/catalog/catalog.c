@@ -213,7 +213,8 @@ void catalog_instance_remove(struct catalog *c, struct catalog_instance *i)
     free_instance(c, i);
 }
 
-/* Returns true if the instance had the same tags before. */
+/* Updates the instance's cached fields, timers and indexes from its record `r`. Returns true if its
+ * tags are unchanged. */
 static bool index_record(struct catalog *c, struct catalog_instance *i,
                          const struct catalog_record *r, bool heard)
 {
@@ -267,9 +268,9 @@ static void place_instance(struct catalog *c, struct catalog_instance *i, struct
     catalog_list_add(hidden ? &s->hidden : &s->instances, c->alloc, i, catalog_compare_by_agent);
 }
 
-/* Raises the service's revision to at least that of the keys of `node`, a host that runs one of its
- * instances. Normally touch_all does this when the host changes. But a rebuild of the index may
- * load the host before its instances, when its services are not known yet. */
+/* Raises the service's revision to at least the newest revision of the keys of `node`, a host that
+ * runs an instance of the service. Normally touch_all does this when the host changes. But a
+ * rebuild of the index may load the host first, before it is known which services run there. */
 static void inherit_node_revisions(struct catalog *c, struct catalog_service *s,
                                    const struct catalog_instance *node)
 {
@@ -395,8 +396,9 @@ static void touch_all(struct catalog *c, const struct catalog_key_parts *p, int6
         touch_service(c, a->instances.items[i]->service, revision);
 }
 
-/* Returns one key of an instance, preferring an uncommitted value from the overlay. Revisions and
- * tombstones come from the store alone, so they are the same on every member. */
+/* Returns the current version of one of an instance's keys, preferring an uncommitted value from
+ * the overlay. The index's revisions and tombstones ignore the overlay, so that they are the same
+ * on every member. */
 static const struct kv_version *read_version(struct catalog *c, const struct kv *kv,
                                              enum catalog_key_kind kind,
                                              const struct catalog_key_parts *p, int64_t *revision)
@@ -439,8 +441,8 @@ static void refresh(struct catalog *c, const struct kv *kv, const struct catalog
         name_matches_key(c, &r, p)) {
         set_instance(c, p, &l, &r);
     } else if (i && i->record) {
-        /* Read a->member first, because removing the last instance frees an agent that is not a
-         * cluster member. */
+        /* Read a->member before the removal, which may free `a`: an agent is freed with its last
+         * instance unless it is a cluster member. */
         bool of_member = a->member != NULL;
         catalog_instance_remove(c, i);
         if (of_member)
@@ -471,7 +473,8 @@ static void list_changed(struct catalog *c, struct span name, const struct kv_ve
         name.len > suffix.len && span_equal(span_from(name, name.len - suffix.len), suffix);
     name.len -= is_floor ? suffix.len : 0;
     struct catalog_ns *ns = catalog_find_or_add_namespace(c, name);
-    /* A write to the floor key changes no response, so it wakes no blocking query. */
+    /* The floor key (see CATALOG_FLOOR_SUFFIX) only raises the revisions that queries report.
+     * Writing it changes no response, so it wakes no blocking query. */
     if (is_floor) {
         ns->floor = now->mod_revision;
         ns->newest = ns->floor > ns->newest ? ns->floor : ns->newest;

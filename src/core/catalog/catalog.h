@@ -74,7 +74,7 @@ struct catalog_key_parts {
 struct catalog_pair {
     struct span name, value;
 };
-struct catalog_tagged { /* a named additional address */
+struct catalog_tagged { /* an additional address with a name, like Consul's tagged addresses */
     struct span name, address;
     uint16_t port;
 };
@@ -107,9 +107,9 @@ struct catalog_check {
      * result counts. For warnings, 0 means never. */
     uint16_t failures, warnings, successes;
     int64_t interval_ms, timeout_ms; /* for checks that members probe */
-    /* A ttl_ms of 0 means no TTL. If hide_after_ms is set, the instance is deregistered once the
-     * check has been critical for that long. If it is 0, the instance is only hidden from lookups,
-     * after CATALOG_HIDE_MS. */
+    /* A ttl_ms of 0 means no TTL. Despite its name, hide_after_ms is how long the check may be
+     * critical before the instance is deregistered. If hide_after_ms is 0, the instance is instead
+     * hidden from lookups after CATALOG_HIDE_MS. */
     int64_t ttl_ms, hide_after_ms;
     enum catalog_status initial;
     /* catalog_read_instance fills in the remaining fields from the health record. */
@@ -188,14 +188,16 @@ struct catalog_instance {
     uint8_t own;
     uint8_t n_checks;
     bool hidden;
-    uint8_t held;            /* the highest enum catalog_held value among the instance's checks */
-    bool plain;              /* true if its only check has the ID "service:ID" */
+    uint8_t held; /* the highest enum catalog_held value among the instance's checks */
+    /* True if the instance has exactly one check, with the ID "service:<instance ID>". */
+    bool plain;
     struct catalog_ttl *ttl; /* linked list of the timers of its checks */
     /* passing and warning are the load-balancing weights for those two statuses. */
     uint16_t port, passing, warning;
     /* No critical check hides or deregisters the instance before this Unix time. */
     int64_t earliest_expiry_ms;
-    /* NULL if this is not a service instance but the record of the host (agent) itself. */
+    /* The instance's service. NULL if this struct is the record of the host (agent) itself, and not
+     * a service instance. */
     struct catalog_service *service;
     struct catalog_agent *agent;
     /* A copy of the instance's ID, next to the other sort keys. Reading the ID from `record` would
@@ -275,7 +277,7 @@ struct catalog_touch {
     struct span ns, service;
     bool lists;   /* true if the namespace's list of services may have changed */
     bool nodes;   /* true if the namespace's nodes or lists of checks may have changed */
-    bool missing; /* true if responses for services that do not exist may have changed */
+    bool missing; /* true if the response to a query for an unknown service may have changed */
 };
 size_t catalog_get_invalidated_queries(const struct catalog *c, const struct catalog_touch **out);
 /* Clears the list of changed responses that catalog_get_invalidated_queries returns. Call it before
@@ -337,8 +339,8 @@ const struct catalog_agent *catalog_find_node(const struct catalog *c, struct sp
  * last in byte order, so an all-lower-case name wins. */
 const struct catalog_agent *catalog_find_node_ignoring_case(const struct catalog *c, struct span ns,
                                                             struct span name);
-/* Returns the AGENT key component for a node name, whether or not the node exists. The name must
- * not contain a slash. */
+/* Returns the part of a store key that identifies the agent with this node name, whether or not the
+ * node exists. The name must not contain a slash. */
 struct span catalog_agent_key_for_node(const struct catalog *c, struct span ns, struct span name,
                                        struct arena *arena);
 /* Reads the host's own record: address, metadata, tagged addresses and checks. */
@@ -384,7 +386,8 @@ struct catalog_ttl {
     uint32_t place; /* 1-based position in the timer heap; 0 if not scheduled */
     uint32_t hash;  /* hash of the check's ID */
     uint32_t state; /* digest of the check's stored result */
-    /* The hash of the stored output, and the low bits of the time of the last status change. */
+    /* `output` is the hash of the check's stored output. `since` holds the low bits of the time of
+     * its last status change. */
     uint32_t output, since;
     /* Token bucket that limits writes which change only this check's output, stored as the time at
      * which the bucket will be full again. */
@@ -477,8 +480,9 @@ void catalog_retry_probe(struct catalog *c, struct catalog_ttl *t);
 bool catalog_must_store_probe_result(const struct catalog_instance *i, size_t at,
                                      enum catalog_status found);
 
-/* True if a result with an unchanged status should be stored for its output. The output must differ
- * from the stored one, and the rate limits of the check and the cluster must allow the write. */
+/* True if a check result should be stored only to update the check's output, although its status is
+ * unchanged. The output must differ from the stored one, and the rate limits of the check and the
+ * cluster must allow the write. */
 bool catalog_should_store_check_output(const struct catalog *c, const struct catalog_instance *i,
                                        size_t at, struct span output);
 
@@ -495,8 +499,8 @@ struct catalog_report {
     int64_t revision; /* revision of the instance's registration */
     enum catalog_status status;
     struct span output;
-    /* The check's state (from catalog_pack_check_state) at the time of the probe. It ensures that a
-     * result that is sent twice counts only once. */
+    /* The check's state (from catalog_pack_check_state) at the time of the probe. It is used to
+     * detect a result that is sent twice, so that the result counts only once. */
     uint32_t seen;
     bool silent; /* the probe failed without any response */
     /* True if this probe only tested the port of an instance whose heartbeat is overdue. */
@@ -559,8 +563,8 @@ int64_t catalog_service_list_revision(const struct catalog *c, struct span ns);
  * revision. */
 int64_t catalog_node_list_revision(const struct catalog *c, struct span ns);
 /* Returns the blocking-query index of a response that includes provisional (uncommitted) writes, or
- * 0 if it includes none. A committed revision has the index revision << 8, and this index lies
- * between two of those. An empty service means the whole namespace. */
+ * 0 if it includes none. A committed revision R has the index R << 8, which leaves gaps, and the
+ * result lies in such a gap. An empty service means the whole namespace. */
 uint64_t catalog_provisional_blocking_index(const struct catalog *c, struct span ns,
                                             struct span service);
 /* Returns the blocking-query index of a response with this revision. The index rises whenever the
@@ -661,8 +665,8 @@ struct catalog_result {
     struct span check;
     enum catalog_status status;
     struct span output;
-    /* The ID of the member that must confirm this failure because too many instances are
-     * unresponsive, or 0 if the result counts at once. */
+    /* If too many instances are unresponsive at once, a second member must confirm this failure,
+     * and this is its ID. 0 if the result counts without confirmation. */
     uint64_t second;
     bool damps; /* true if the recovery of a flapping check may be delayed */
     /* If not empty, the key that assigns probes to members; it must be unchanged at commit. */

@@ -25,8 +25,8 @@ enum catalog_key_kind catalog_classify_key(struct span key, struct catalog_key_p
  * as a newer registration. */
 #define CATALOG_CHECK_LATE "{\"check_late_ms\":"
 #define CATALOG_AGE_MS_MAX (INT64_C(1) << 48)
-/* Returns the value of "late_ms" or "check_late_ms" at the start of a stored value, or 0 if it has
- * neither. Sets *rest to the remaining JSON fields and the closing brace. */
+/* Returns the commit delay in a stored value's first field, "late_ms" or "check_late_ms", or 0 if
+ * it has neither. Sets *rest to the remaining JSON fields and the closing brace. */
 int64_t catalog_parse_commit_delay_ms(struct span value, struct span *rest);
 /* Compares two values, ignoring "late_ms" and "check_late_ms" in the stored one. */
 bool catalog_value_equal(struct span stored, struct span value);
@@ -81,7 +81,7 @@ struct catalog_ns {
     /* Revision reported for services that do not exist: that of the newest tombstone or hidden
      * instance. */
     int64_t missing;
-    int64_t floor;   /* see CATALOG_FLOOR_SUFFIX */
+    int64_t floor;   /* lowest revision that queries report; see CATALOG_FLOOR_SUFFIX */
     int64_t list;    /* revision of the key that holds the service list hash */
     uint64_t told;   /* the hash of the service list as last written to the store */
     uint64_t listed; /* the hash of the service list as computed from the index */
@@ -94,7 +94,7 @@ struct catalog_tombstone {
     const struct kv_version *record;
     struct catalog_ns *ns;
     struct catalog_service *service; /* NULL for an agent's own record */
-    uint64_t id_hash;                /* its key in `last_tombstones` */
+    uint64_t id_hash; /* this tombstone's key in the catalog's map `last_tombstones` */
 };
 
 struct catalog_member_node { /* a cluster member and its agent */
@@ -108,7 +108,7 @@ struct catalog_heap { /* min-heap by due time */
 
 struct catalog_shadow {
     struct tree_node node;
-    /* The next uncommitted value that results from the same instance's provisional writes. */
+    /* Links the uncommitted values that one instance's provisional writes have produced. */
     struct catalog_shadow *next;
     struct kv_version *version; /* an empty value means that the key is deleted */
     int64_t late_ms;
@@ -146,7 +146,8 @@ struct catalog {
     struct map addressed; /* maps an instance's pointer to its entry in the address index */
     /* Services changed since the list hashes were last computed. */
     VEC(struct catalog_service *) stale;
-    /* Counts the scans of services' tags, so that one scan visits each shared tag set only once. */
+    /* Sequence number of the current scan of a service's tags. A scan marks each shared tag set
+     * with this number, so that it visits the set only once. */
     uint64_t looks;
     struct catalog_tags **tags; /* hash table of shared tag sets */
     size_t n_tags, cap_tags;
@@ -172,8 +173,8 @@ void catalog_free_service_if_unused(struct catalog *c,
                                     /* frees the service if it is unused */
                                     struct catalog_service *s);
 void catalog_instance_remove(struct catalog *c, struct catalog_instance *i);
-/* Returns the key of the newest tombstone of this ID under any service, or an empty span. Only
- * meaningful while the ID is not registered. */
+/* Returns the key of the newest tombstone of this instance ID under any service, or an empty span.
+ * Only meaningful while no instance with that ID is registered. */
 struct span catalog_last_tombstone_key(const struct catalog *c, const struct catalog_key_parts *p);
 
 /* overlay.c */
@@ -210,8 +211,8 @@ enum err catalog_add_maintenance_to_txn(const struct catalog_scope *x, struct sp
                                         struct span id, struct span reason,
                                         struct txn *t) MUST_CHECK;
 
-/* Adds the instance's checks to the index by agent and check ID. Checks whose ID contains the
- * instance's ID need no entry. */
+/* Adds the instance's checks to the index by agent and check ID. A check with the default ID
+ * "service:ID" or "service:ID:N" needs no entry, because that ID already names its instance. */
 void catalog_index_checks(struct catalog *c, struct catalog_instance *i,
                           const struct catalog_record *r);
 void catalog_unindex_checks(struct catalog *c, struct catalog_instance *i);

@@ -1,8 +1,7 @@
-#include "core/catalog/catalog_int.h"
-#include "base/check.h"
-
 /* Expires instances and tombstones, and maintains the service list hash whose changes wake blocking
  * queries on the list of services. */
+#include "core/catalog/catalog_int.h"
+#include "base/check.h"
 
 enum { PURGE_BATCH_MAX = 20, PURGE_SCAN_MAX = 10000 };
 
@@ -45,9 +44,9 @@ static bool is_critical_too_long(const struct catalog_instance *i, const struct 
 
 /* True if the check has been critical for long enough to deregister its instance.
  *
- * A check without a type is set by hand, and never deregisters it. Neither does a flapping check
- * (CATALOG_DAMPED), whose probes already pass. A new leader first waits for fresh results, because
- * none could be stored while there was no leader. */
+ * Two kinds of check never deregister an instance: a check without a type, whose status is set by
+ * hand, and a flapping check (CATALOG_DAMPED), whose probes already pass. A new leader first waits
+ * for fresh results, because none could be stored while there was no leader. */
 static bool should_deregister(const struct catalog_scope *x, const struct catalog_instance *i,
                               const struct catalog_check *c)
 {

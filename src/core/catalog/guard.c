@@ -12,7 +12,7 @@ struct burst { /* a series of timeouts in one service */
     struct burst *next;
     uint64_t service;
     int64_t last_ms; /* when an instance last failed to respond */
-    size_t passed;   /* healthy instances at the start of the burst */
+    size_t passed;   /* healthy instances when this series of timeouts began */
     VEC(uint64_t) out;
 };
 

@@ -9,8 +9,9 @@
 enum {
     TIMERS_PER_CALL = 1000, /* timers examined per call of catalog_next_expired_ttl */
     SPREAD_MS = 2000,
-    /* Rate limits on writes that change only a check's output: BURST writes at once, then one per
-     * PERIOD. The period for one check is the default of Consul's check_update_interval. */
+    /* Rate limits on writes that change only a check's output. Each allows a burst of BURST writes,
+     * and then one write per PERIOD. The per-check period equals the default of Consul's
+     * check_update_interval. */
     OUTPUT_CHECK_BURST = 3,
     OUTPUT_CHECK_PERIOD_MS = 5 * 60 * 1000,
     OUTPUT_CLUSTER_BURST = 100,
@@ -131,7 +132,7 @@ static void set_probe_timer(struct catalog *c, struct catalog_ttl *t,
     bool stored = state != t->state;
     t->state = state;
     if (check->second && check->second == c->self)
-        schedule(c, t, c->now_ms); /* Probe now, to confirm another member's timeout. */
+        schedule(c, t, c->now_ms); /* Probe now, to confirm a timeout that another member saw. */
     else if (!t->place && (check->status != CATALOG_PASSING || check->failed))
         probe_soon(c, t);
     else if (!t->place || (t->soon && stored))
@@ -162,8 +163,9 @@ struct catalog_ttl *catalog_next_due_probe(struct catalog *c)
  * Output often holds a time or a counter, so writing each change would cost a write per result.
  * Every member charges the allowances when it applies such a write. */
 
-/* Hashes the output as it is stored, with U+FFFD for each byte that is not UTF-8. Covers only the
- * part that truncation never changes. */
+/* Hashes a check's output so that the reported and the stored form get the same hash. As in the
+ * stored form, each invalid UTF-8 byte becomes U+FFFD. Only the start of a long output is hashed,
+ * because storing it truncates the rest. */
 static uint32_t hash_output(struct span output)
 {
     uint8_t stored[CATALOG_OUTPUT_MAX];
@@ -195,8 +197,8 @@ static void note_output(struct catalog *c, struct catalog_ttl *t, const struct c
     t->since = since;
 }
 
-/* The output of a hidden instance is never stored, because the write would postpone its
- * deregistration. */
+/* Decides whether a check's output is written to the store. It is never written for a hidden
+ * instance, because the write would postpone the instance's deregistration. */
 bool catalog_should_store_check_output(const struct catalog *c, const struct catalog_instance *i,
                                        size_t at, struct span output)
 {

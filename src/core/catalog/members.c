@@ -1,6 +1,5 @@
-#include "core/catalog/catalog_int.h"
-
 /* Presents cluster members as nodes, each with a built-in instance that has no key. */
+#include "core/catalog/catalog_int.h"
 
 static bool members_unchanged(const struct catalog *c, const struct catalog_member *members,
                               size_t n)

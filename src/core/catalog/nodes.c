@@ -1,7 +1,6 @@
-#include "core/catalog/catalog_int.h"
-
 /* External nodes, which a client registers on behalf of another host. Their agent is identified by
  * a name instead of an IP address. */
+#include "core/catalog/catalog_int.h"
 
 struct span catalog_agent_key_for_node(const struct catalog *c, struct span ns, struct span name,
                                        struct arena *arena)

@@ -1,8 +1,8 @@
 /* The overlay holds uncommitted values (shadows). The index and the functions that build write
  * transactions see them in place of the store's values.
  *
- * A transaction that depends on an uncommitted value compares against an impossible revision, so it
- * cannot commit. */
+ * A transaction that was built from an uncommitted value must never commit. To ensure that, it
+ * compares against a revision that no key can have. */
 #include "base/check.h"
 #include "base/format.h"
 #include "core/catalog/catalog_int.h"
@@ -16,9 +16,9 @@ struct mark {
     uint8_t removals;
 };
 
-/* A lower limit for the blocking-query index of a service or namespace. It keeps the index from
- * decreasing when the last uncommitted value is dropped without a commit that changes the
- * response. */
+/* A lower limit for the blocking-query index of a service or namespace. Uncommitted values raise
+ * that index. Without this limit, it would fall again if the last of them were dropped and no
+ * commit changed the response. */
 struct index_floor {
     uint64_t index;
     int64_t revision; /* the namespace's newest revision when the limit was set */
@@ -90,10 +90,10 @@ static uint64_t mark_key(struct span ns, struct span service)
 /* Returns the blocking-query index (X-Consul-Index) of a response that has this revision and
  * includes uncommitted values.
  *
- * A committed revision R normally has the index R << INDEX_SHIFT. If R was committed after the last
- * uncommitted write, the result lies between the indexes of R - 1 and R. It must exceed the first,
- * which a client may have received from another member for an older response. It stays below the
- * second so that the index rises again when the last uncommitted value is removed. */
+ * A committed revision R normally has index(R) = R << INDEX_SHIFT. If R was committed after the
+ * last uncommitted write, the result lies between index(R - 1) and index(R). It must exceed index(R
+ * - 1), which a client may have received from another member for an older response. It stays below
+ * index(R), so that the index rises again when the last uncommitted value is removed. */
 static uint64_t mark_index(const struct mark *m, int64_t revision)
 {
     if (revision <= m->revision)
@@ -126,9 +126,10 @@ static void set_floor(struct catalog *c, struct span ns, struct span service, ui
 /* Raises the blocking-query indexes of a key's service and namespace after an uncommitted change.
  * `more` is the change in the number of uncommitted values.
  *
- * The indexes lie between those of the newest revision and the next one, so that a later commit has
- * a higher index. Each member starts at a different offset, because members have different
- * uncommitted values. */
+ * The new indexes lie in the gap between the newest revision's index and the next revision's, so
+ * that a later commit has a higher index. Each member starts at a different offset in that gap.
+ * Members have different uncommitted values, and should not report the same index for different
+ * responses. */
 static void mark(struct catalog *c, struct span key, int more)
 {
     struct catalog_key_parts p;
@@ -190,9 +191,11 @@ uint64_t catalog_provisional_blocking_index(const struct catalog *c, struct span
 }
 
 /* Returns the lowest blocking-query index that a response with this revision may report: f->index,
- * plus 1 for each revision since `f` was set. After more than 255 uncommitted changes, f->index
- * exceeds the normal indexes of the next commits. Without the increment, those commits would not
- * wake blocking queries. */
+ * plus 1 for each revision since `f` was set.
+ *
+ * The normal indexes of consecutive revisions are 256 apart, so after more than 255 uncommitted
+ * changes, f->index exceeds those of the next commits. Without the increment, these commits would
+ * leave the reported index unchanged, and would not wake blocking queries. */
 static uint64_t floor_index(const struct index_floor *f, int64_t revision)
 {
     return f->index + (uint64_t)(revision > f->revision ? revision - f->revision : 0);
@@ -224,8 +227,9 @@ static bool floor_is_ahead(const struct index_floor *f, int64_t revision)
     return floor_index(f, revision) > (uint64_t)revision << INDEX_SHIFT;
 }
 
-/* Returns the lowest revision that queries about `service` report. ALL_SERVICES means the queries
- * on the whole namespace, except the list of services. An empty name means any service. */
+/* Returns the lowest revision that queries about `service` report. If `service` is ALL_SERVICES,
+ * the result is for namespace-wide queries, except the list of services. If `service` is empty, the
+ * result is a lower limit that holds for every service. */
 static int64_t lowest_revision(const struct catalog_ns *in, struct span service)
 {
     if (span_equal(service, ALL_SERVICES))
@@ -247,8 +251,8 @@ void catalog_resync_blocking_indexes(struct catalog *c, struct txn *out)
         if (map_get(&c->overlay.marks, mark_key(ns, ALL_SERVICES)))
             continue;
         const struct catalog_ns *in = catalog_find_or_add_namespace(c, ns);
-        /* Write the stored hash again, to raise the index of the service list on all members. If
-         * the hash is outdated, the leader corrects it later. */
+        /* Write the service list hash again with the same value, to raise the list's blocking-query
+         * index on all members. If the hash is outdated, the leader corrects it later. */
         if (span_equal(service, ALL_SERVICES) && floor_is_ahead(f, in->list))
             catalog_put_service_list_hash(in, in->told, out);
         if (floor_is_ahead(f, lowest_revision(in, service)))

@@ -1,4 +1,4 @@
-/* Builds the guarded transactions that register, deregister and update instances and checks. */
+/* Builds the conditional transactions that register, deregister and update instances and checks. */
 #include "core/catalog/catalog_int.h"
 #include "base/check.h"
 #include "base/format.h"
@@ -371,9 +371,9 @@ enum err catalog_register_overwrite(const struct catalog_scope *x, struct span i
     apply_statuses(x, &old, &d);
     enum err e = deregister_duplicates(x, service, id, out);
     for (size_t i = 0; i < r->n_checks; i++) {
-        /* Find any other instance that has this check ID, so that the check is removed from it.
-         * adopt_check also copies that instance's results into its argument. They are not wanted
-         * here, so pass a throwaway copy. */
+        /* If another instance has this check ID, add that instance to `others`, so that the check
+         * is removed from it below. adopt_check also copies the old check's results into the check
+         * that it is given. Those results are not wanted here, so pass a throwaway copy. */
         struct catalog_check found = r->checks[i];
         adopt_check(x, id, &found, &others);
     }
@@ -416,7 +416,8 @@ enum err catalog_move_instance(const struct catalog_scope *x, const struct catal
     for (int k = 0; k < 3; k++) {
         guard_key(out, from.key[k], from.was[k]);
         guard_key(out, to.key[k], to.was[k]);
-        /* Do not overwrite a registration at the new address, because it is newer. */
+        /* Do not overwrite an existing registration at the new address, because it is newer than
+         * the one being moved. */
         if (from.was[k] && !to.there)
             put(out, to.key[k], kv_value(from.was[k]));
         delete_if_present(out, from.key[k], from.was[k]);
@@ -604,8 +605,8 @@ enum err catalog_store_probe_result(const struct catalog_scope *x, const struct 
     bool fails = r->status == CATALOG_CRITICAL, was_out = c->status == CATALOG_CRITICAL;
     int64_t alive = d.h.alive ? d.h.alive : catalog_instance_mod_revision(i);
     if (d.h.hidden && was_out && !fails && catalog_is_address_reused(x->catalog, i, alive)) {
-        /* A newer instance now has this address and answered the probe, so deregister the old
-         * one. */
+        /* The probe succeeded only because a newer instance now has this address, so deregister the
+         * old instance. */
         write_tombstone(out, &d);
         return ERR_OK;
     }

@@ -335,7 +335,8 @@ TEST(catalog_hash_of_a_list)
     EXPECT(teardown(&w));
 }
 
-/* An instance with the tags of its neighbour changes no hash, so its service is not visited. */
+/* Adding an instance with the same tags as its neighbor in the service's list cannot change the
+ * service list hash, so the service is not hashed again. */
 TEST(catalog_hashes_a_service_only_if_its_tags_may_have_changed)
 {
     struct fixture w;
@@ -412,7 +413,8 @@ TEST(catalog_deregisters_an_instance_whose_check_asks_for_it)
     };
     setup(&w);
     catalog_set_clock(w.c, CATALOG_HIDE_MS_MIN);
-    for (int again = 0; again < 2; again++) { /* each registration starts the time anew */
+    /* Registering again restarts the time until deregistration. */
+    for (int again = 0; again < 2; again++) {
         EXPECT(commit(&w, catalog_register(&w.x, SPAN("1"), &r, false, &w.plan)));
         w.x.now_ms += 89999;
         EXPECT(catalog_expire_instance(&w.x, get(&w, "1"), &late) == ERR_OK && !late.n_ops);
@@ -423,7 +425,7 @@ TEST(catalog_deregisters_an_instance_whose_check_asks_for_it)
     w.plan = late;
     EXPECT(!commit(&w, ERR_OK) && update_check(&w, "a", CATALOG_CRITICAL));
     w.x.now_ms += 90000;
-    catalog_set_assumed_last_heartbeat(w.c, 0); /* a new leader waits */
+    catalog_set_assumed_last_heartbeat(w.c, 0); /* a new leader waits before it expires instances */
     EXPECT(catalog_expire_instance(&w.x, get(&w, "1"), &late) == ERR_OK && !late.n_ops);
     catalog_set_clock(w.c, INT64_C(2) * CATALOG_HIDE_MS_MIN);
     EXPECT(commit(&w, catalog_expire_instance(&w.x, get(&w, "1"), &w.plan)) && !get(&w, "1"));
@@ -476,7 +478,8 @@ TEST(catalog_limits_writes_of_output)
     EXPECT(!catalog_should_store_check_output(w.c, get(&w, "1"), 0, outputs[3]));
     catalog_set_clock(w.c, INT64_C(5) * 60 * 1000);
     EXPECT(catalog_should_store_check_output(w.c, get(&w, "1"), 0, outputs[3]));
-    /* Output that is not UTF-8 is stored in another form, but is not new. */
+    /* Invalid UTF-8 is replaced when the output is stored. Reporting the same bytes again must
+     * still count as unchanged. */
     catalog_set_clock(w.c, INT64_C(60) * 60 * 1000);
     EXPECT(commit(&w, catalog_set_check_output(&w.x, SPAN("a"), SPAN("caf\xe9"), &w.plan)));
     EXPECT(!catalog_should_store_check_output(w.c, get(&w, "1"), 0, SPAN("caf\xe9")));

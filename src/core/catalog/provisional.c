@@ -140,8 +140,9 @@ static bool is_full(const struct provisional *p, const struct provisional_group 
     return p->stats.entries >= PROVISIONAL_ENTRIES_MAX || p->stats.bytes >= PROVISIONAL_BYTES_MAX;
 }
 
-/* True if this pending write is already stored. If the stored copy's age is an estimate and the new
- * copy's age is exact, removes the stored copy and returns false. */
+/* True if this member already has a copy of the pending write. There is one exception: if the
+ * existing copy's age is an estimate and the new copy's age is exact, removes the existing copy and
+ * returns false, so that the new one replaces it. */
 static bool is_known(struct provisional *p, struct provisional_group *g,
                      const struct provisional_entry *head)
 {
@@ -217,9 +218,9 @@ enum err provisional_add_write(struct provisional *p, const struct catalog_write
     const struct catalog_instance *i = catalog_find_by_key(p->catalog, &b.place);
     if (w->op == CATALOG_CHECK_UPDATE) /* longer output would only fill the journal */
         b.write.text = utf8_truncate(w->text, CATALOG_OUTPUT_MAX);
-    /* A registration reuses the field `on` to record that it may change the maintenance mode when
-     * it is committed later. That is so if the instance is in maintenance now, or if the
-     * registration itself turns maintenance on. */
+    /* For a registration, the field `on` means that committing it later may change the instance's
+     * maintenance mode. Set it if the instance is in maintenance now, or if the registration itself
+     * turns maintenance on. */
     if (w->op == CATALOG_REGISTER)
         b.write.on |= (i && i->own == CATALOG_MAINTENANCE) || (w->anew && w->text.len);
     return add(p, (struct provisional_entry){ .accepted_ms = o->accepted_ms, .stamp = o->stamp },
@@ -290,8 +291,8 @@ void provisional_on_probe_result(struct provisional *p, const struct catalog_ins
     struct provisional_group *g = provisional_find_instance_writes(p, &b.place);
     const struct provisional_entry *old = find_verdict(g, slot_of(&b.write), &at);
     struct provisional_entry head = { .verdict = true, .accepted_ms = p->now.clock_ms };
-    /* If the port was probed only because a heartbeat is overdue (`look`), an open port must not
-     * mark the check as passing. It only clears the earlier probe result. */
+    /* f->look means that the instance's port was probed only because its heartbeat is overdue. An
+     * open port then does not make the check pass. It only clears the earlier probe result. */
     bool open_port = f->look && f->status != CATALOG_CRITICAL;
     if (open_port || f->status == c->status) {
         if (old && (open_port || old->failures))

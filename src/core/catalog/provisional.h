@@ -105,8 +105,9 @@ void provisional_record_status_time(struct provisional *p, const struct catalog_
  * may be NULL. */
 void provisional_record_check_edit_time(struct provisional *p, const struct catalog_write *w,
                                         const struct catalog_key_parts *at, int64_t accepted_ms);
-/* Selects the next batch of pending writes to merge. They may conflict with committed writes, so
- * this appends a request that asks the other members how long ago those were accepted. */
+/* Selects the next batch of pending writes to merge, and appends a request for the other members to
+ * `out`. The request names the committed writes that may conflict with the batch, and asks how long
+ * ago each was accepted. */
 void provisional_request_write_ages(struct provisional *p, struct buf *out);
 void provisional_report_write_ages(const struct provisional *p, struct span request,
                                    struct buf *out);

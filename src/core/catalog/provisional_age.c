@@ -1,14 +1,17 @@
 /* Tracks when the client write behind each committed version was accepted, to resolve conflicts
  * with provisional writes.
  *
- * A member that applies a newly committed command uses the current time minus the delay stored in
- * the value (late_ms). That is an estimate, because a proposal may commit long after it was made.
- * Only the member that accepted the write has the exact time. That member also records writes that
- * changed nothing, which move the version's time forward. */
+ * Only the member that accepted a write knows the exact time. The others estimate it when they
+ * apply the write, as the current time minus the delay stored in the value (late_ms). The estimate
+ * can be too late, because a proposal may commit long after it was made.
+ *
+ * A write that changes nothing creates no new version. The member that accepted it advances the
+ * existing version's time instead. */
 #include "base/take.h"
 #include "core/catalog/provisional_int.h"
 
-/* Added to times, because they are stored as pointers in a map and must not be NULL. */
+/* An offset added to times before they are stored as pointer values in a map, so that no value is
+ * NULL. */
 #define BIAS (INT64_C(1) << 56)
 
 static uint64_t version_id(struct span key, int64_t revision)
@@ -40,9 +43,10 @@ struct provisional_arrival provisional_get_write_time(const struct provisional *
 
 /* ---- events, which leave no version if they repeat the committed state ---- */
 
-/* Kinds of client action whose time is recorded, to resolve conflicts with provisional writes. The
- * values up to CATALOG_CRITICAL mean that a client reported that status for a check. CHECK_DEFINED
- * also applies to one check; the other two apply to a whole instance. */
+/* Kinds of client action whose time is recorded, to resolve conflicts with provisional writes. This
+ * enum continues enum catalog_status: a value up to CATALOG_CRITICAL means that a client reported
+ * that status for a check. CHECK_DEFINED applies to one check. CHECKS_REPLACED and
+ * MAINTENANCE_REPLACED apply to a whole instance. */
 enum { CHECK_DEFINED = CATALOG_CRITICAL + 1, CHECKS_REPLACED, MAINTENANCE_REPLACED };
 
 static uint64_t event_id(const struct catalog_key_parts *at, struct span id, int event)
@@ -87,9 +91,10 @@ void provisional_record_check_edit_time(struct provisional *p, const struct cata
  * happened after it, and returns their number. For example, defining a check again cancels its
  * pending removal.
  *
- * `registered` is true if an earlier pending registration of the instance will be merged. That
- * registration may remove the committed definition of a check, so the definition does not cancel a
- * pending write that adds the check. */
+ * Normally a later definition of a check also cancels a pending write that adds the same check. It
+ * does not if `registered` is true, which means that an earlier pending registration of the
+ * instance will be merged. That registration may remove the later definition, and the check would
+ * then be lost entirely. */
 static size_t list_overrides(const struct provisional_body *b, bool registered, uint64_t out[2])
 {
     const struct catalog_write *w = &b->write;
@@ -275,10 +280,11 @@ static void match_own_proposal(struct provisional *p, struct provisional_group *
     p->stats.merges++;
 }
 
-/* Keeps pending check updates from conflicting with their own client's earlier write. A write that
- * was accepted provisionally may still commit through its original Raft proposal, here as version
- * `v`. If that commit wrote the instance's health key, the check updates queued from that write on
- * are marked as having seen the new revision. */
+/* Keeps a client's pending check updates from conflicting with the same client's earlier write.
+ * That write was accepted provisionally, but its original Raft proposal may still have committed,
+ * as version `v`. If this commit also wrote the instance's health key, it would look like a
+ * conflicting write. So `seen` is set to v's revision in every pending check update, starting with
+ * that write. */
 static void rebase_check_updates(struct provisional *p, struct provisional_group *g,
                                  const struct kv_version *v, const struct catalog_key_parts *at)
 {

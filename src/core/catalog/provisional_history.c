@@ -1,7 +1,7 @@
 /* Searches the history of an instance's record for writes that are newer than a pending entry. */
 #include "core/catalog/provisional_int.h"
 
-enum { HISTORY_MAX = 32 }; /* versions of a record that are searched */
+enum { HISTORY_MAX = 32 }; /* maximum number of versions searched in a record's history */
 
 int64_t provisional_entry_wall_ms(const struct provisional *p, const struct provisional_entry *e)
 {
@@ -102,9 +102,9 @@ struct catalog_key_parts provisional_find_committed_key(struct provisional *p,
 }
 
 /* True if a tombstone in the record's history counts as a deregistration that cancels the pending
- * write `e`. For a service instance it always does. But a host's own record also gets a tombstone
- * when it just becomes empty, after its last check or its maintenance is removed. That must not
- * cancel unrelated writes. */
+ * write `e`. A service instance's tombstone always counts. A host's tombstone may not, because the
+ * host's record also gets one when its last check or its maintenance is removed. Such a tombstone
+ * must not cancel unrelated writes. */
 static bool is_deregistration(const struct provisional_entry *e, const struct catalog_key_parts *at,
                               const struct catalog_record *before)
 {
@@ -125,16 +125,17 @@ struct provisional_history provisional_read_instance_history(struct provisional 
                               &(struct catalog_health){ .hidden = false });
     h.health_changed = health && health->mod_revision != e->seen;
     for (int n = 0; n < HISTORY_MAX && v && v->mod_revision > e->seen; n++, v = before) {
-        /* Step back to the previous version, following the instance if it moved to another service
-         * name. `own` is its record under the old name. A move writes both records in one revision,
-         * so continue with the version before `own`. If the old record was instead deregistered
-         * earlier, continue with its tombstone. */
+        /* Step back to the previous version. The instance may have moved to another service name,
+         * and `own` is then its record under the old name. A move writes the old and the new record
+         * in one revision, so if `v` has the revision of `own`, continue with the version before
+         * `own`. If the old name was instead deregistered before `v` was created, continue with
+         * `own`, which is its tombstone. */
         before = previous_version(p, own && own->mod_revision == v->mod_revision ? own : v);
         if (!before && own && own->mod_revision < v->mod_revision)
             before = own;
         /* If `e` is a registration, stop at the first committed version that changed more than
-         * checks. `e` has already won the conflict with that version, so it counts as newer
-         * whatever the timestamps say. */
+         * checks. `e` has already won the conflict with that version, so `e` counts as the newer
+         * write regardless of the timestamps. */
         if (e->op == CATALOG_REGISTER && !provisional_only_checks_changed(p, before, v))
             break;
         if (!provisional_is_stored_version_newer(p, v, e))

@@ -17,7 +17,7 @@ struct provisional_entry {
      * one. */
     uint64_t slot;
     int64_t accepted_ms; /* when the write was accepted, on this member's monotonic clock */
-    int64_t seen; /* revision of the key that this write changes, when the write was accepted */
+    int64_t seen;        /* the revision that the written key had when this write was accepted */
     int64_t stamp;
     int64_t period_ms; /* for a registration: the longest TTL or probe interval of its checks */
     enum catalog_op op;
@@ -57,8 +57,9 @@ struct provisional {
     struct provisional_stats stats;
     struct tree groups;
     struct provisional_entry *last;
-    /* For each committed version, when the client write behind it was accepted. For each TTL check
-     * and status, when a client last reported it. */
+    /* Holds two kinds of times. For each committed key version, it has the time at which the
+     * client's write was accepted. For each TTL check, it has the time at which a client last
+     * reported each status. */
     struct map arrivals;
     struct buf round; /* names of the groups (one per instance) in the current batch of merges */
     size_t round_at;
@@ -82,8 +83,8 @@ struct span provisional_key_for_op(enum catalog_op op, const struct catalog_key_
                                    struct arena *arena);
 /* Returns the key's committed revision, or 0 if the key is absent. */
 int64_t provisional_committed_revision(const struct provisional *p, struct span key);
-/* True for operations that are resolved by last-writer-wins. The other operations edit whichever
- * record exists. */
+/* True for operations whose conflicts are resolved by last-writer-wins. The other operations are
+ * partial edits, which are applied on top of the instance's current record. */
 bool provisional_is_last_writer_wins(enum catalog_op op);
 
 /* provisional_codec.c */
@@ -104,8 +105,8 @@ struct provisional_arrival provisional_get_write_time(const struct provisional *
 bool provisional_is_status_superseded(const struct provisional *p,
                                       const struct provisional_entry *e,
                                       const struct provisional_body *b);
-/* True if a later write has defined or replaced the check or maintenance that the pending write e
- * sets. */
+/* True if the pending write `e` is obsolete, because a later write has defined or replaced the same
+ * check or maintenance setting. */
 bool provisional_is_check_edit_superseded(const struct provisional *p,
                                           const struct provisional_entry *e,
                                           const struct provisional_body *b, bool registered);

@@ -3,7 +3,7 @@
 #include "base/check.h"
 #include "core/catalog/provisional_int.h"
 
-enum { GRACE_MS = 5000 }; /* added to two check periods when waiting for a heartbeat */
+enum { GRACE_MS = 5000 }; /* The wait for a heartbeat lasts two check periods plus this margin. */
 
 /* ---- conflict resolution ---- */
 
@@ -41,9 +41,10 @@ static int64_t last_activity_ms(const struct provisional_group *g)
     return last;
 }
 
-/* Decides whether to merge a pending registration that could bring back a dead instance. It wins if
- * the instance was active recently; otherwise it waits for a heartbeat, and loses if none comes. A
- * new write counts as activity, so this wait never delays one. */
+/* Decides whether to merge a pending registration that could bring back a dead instance. The
+ * registration wins if the instance was active recently. Otherwise it waits for a heartbeat, and
+ * loses if none comes. A new client write counts as activity and ends the wait, so new writes are
+ * never delayed by it. */
 static enum provisional_fate fate_by_heartbeat(const struct provisional *p,
                                                const struct provisional_group *g,
                                                const struct provisional_entry *e)
@@ -121,9 +122,9 @@ static bool is_outdated(struct provisional *p, const struct provisional_group *g
     struct span id = e->op == CATALOG_CHECK_ADD ? b->write.check->id : b->write.check_id;
     if (is_check_edit(e))
         return h.deregistered || provisional_was_check_edited(&h, id);
-    /* Drop a pending status update if its check was removed or redefined since. This needs the
-     * history of the registration: a redefined check gets its initial status without a write to the
-     * health key, so that key shows no conflict. */
+    /* Drop a pending status update if its check has since been removed or redefined. Only the
+     * registration's history shows that. The health key does not, because a redefined check gets
+     * its initial status without a write to that key. */
     if ((h.deregistered && !registered) ||
         (provisional_was_check_edited(&h, id) && follows_lost_definition(g, e)))
         return true;
@@ -149,10 +150,10 @@ static bool is_within_ttl(struct provisional *p, const struct provisional_group 
     return c && age_ms < c->ttl_ms && age_ms < CATALOG_TOMBSTONE_MS;
 }
 
-/* True if `e` is a pending update of a check's status that must be dropped: a later update reported
- * another status, or `e` is too old. If the instance's health key was written since, a later
- * registration also cancels `e`, because it may have reset the status. is_outdated handles the
- * other conflicts. */
+/* True if `e` is a pending update of a check's status that must be dropped. It is dropped if a
+ * later update reported another status, or if it is too old. It is also dropped if the instance's
+ * health key has changed since `e` was accepted and a registration is newer than `e`, because the
+ * new registration may have reset the status. is_outdated handles the other conflicts. */
 static bool is_stale_update(struct provisional *p, const struct provisional_group *g,
                             const struct provisional_entry *e, const struct provisional_body *b,
                             bool registered)
@@ -171,8 +172,8 @@ static bool is_stale_update(struct provisional *p, const struct provisional_grou
 }
 
 /* Decides for each of an instance's pending writes whether it wins against the committed state.
- * Returns true if the merge must wait for a heartbeat. Until the merge, a write stays visible
- * unless it has certainly lost. */
+ * Returns true if the merge must wait for a heartbeat. Before the merge the decision is tentative,
+ * so a pending write stays visible in the catalog unless it is certain to lose. */
 static bool decide(struct provisional *p, struct provisional_group *g, bool merging)
 {
     bool registered = false, waits = false, sure;
@@ -250,8 +251,9 @@ static void apply_to_overlay(struct provisional *p, struct provisional_group *g,
     }
 }
 
-/* Writes the key of a pending write that won its conflict, even if the value is unchanged, so that
- * older pending writes on other members lose to it. */
+/* Rewrites `key` for the pending write `e`, which has won its conflict. The key is written even if
+ * its value is unchanged, so that older pending writes on other members see a newer write and
+ * lose. */
 static void rewrite_winner(struct provisional *p, struct provisional_group *g,
                            const struct catalog_scope *x, const struct provisional_entry *e,
                            struct span key)
@@ -316,8 +318,9 @@ static void apply(struct provisional *p, struct provisional_group *g, struct pro
         e->fate = PROVISIONAL_LOSES;
         return;
     }
-    /* A registration with `replace` normally ends maintenance. While it is only pending, keep
-     * showing a maintenance that was committed after it. */
+    /* A registration with `replace` normally ends the instance's maintenance. But if the
+     * maintenance was committed after this still pending registration, the overlay must keep
+     * showing the instance in maintenance. */
     struct catalog_write shown = *w;
     if (!merging && w->replace &&
         was_written_later(p, provisional_key_for_op(CATALOG_MAINTAIN, &b->place, x.arena), e))
@@ -329,7 +332,8 @@ static void apply(struct provisional *p, struct provisional_group *g, struct pro
     catalog_overlay_reindex(p->catalog, x.kv, g->shadows);
 }
 
-/* True if the ID was deregistered under another service name after the entry was accepted. */
+/* True if the instance ID was deregistered under another service name after the pending write `e`
+ * was accepted. */
 static bool was_deregistered_later(struct provisional *p, const struct provisional_entry *e,
                                    const struct catalog_key_parts *own,
                                    const struct catalog_key_parts *committed)
@@ -392,9 +396,10 @@ static void restore_later_maintenance(struct provisional *p, struct provisional_
     apply(p, g, &step, &b, true);
 }
 
-/* Turns off the instance's maintenance mode on behalf of the pending write `e`, which is otherwise
- * dropped because a newer write has won. A deregistration, or a registration with `replace`, would
- * have ended the maintenance had it committed in time. A maintenance set after `e` is kept. */
+/* Turns off the instance's maintenance mode for the pending write `e`, although `e` has lost to a
+ * newer write. This applies if `e` is a deregistration or a registration with `replace`, because
+ * `e` would have ended the maintenance if it had committed in time. A maintenance that was set
+ * after `e` is kept. */
 static void end_earlier_maintenance(struct provisional *p, struct provisional_group *g,
                                     const struct provisional_entry *e, struct provisional_body b)
 {

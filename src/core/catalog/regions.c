@@ -70,8 +70,8 @@ static void write_instance(const struct catalog_instance *i, struct arena *scrat
     write_entry(i->agent->text, catalog_instance_id(i), catalog_instance_status(i), &r, out);
 }
 
-/* Encodes a node for other regions. Its health is left out, because each instance's status includes
- * it. */
+/* Encodes a node for other regions. The node's health is left out, because the published status of
+ * each of its instances already reflects it. */
 static void write_node(const struct catalog_agent *a, struct arena *scratch, struct buf *out)
 {
     struct catalog_record r;
@@ -199,8 +199,9 @@ static bool next_entry(struct take *f, const struct catalog_piece *p, struct ent
     return !f->bad;
 }
 
-/* Stores a remote instance with a single check that carries its health in its own region. The key's
- * lease field is reused to record which published key (piece) delivered the instance. */
+/* Stores another region's instance in the local copy of that region's catalog. Its checks are
+ * replaced by a single check with the status that the region reported. The key's lease field is
+ * reused to record which published key (piece) delivered the instance. */
 static void put_entry(struct kv *kv, const struct entry *e, int64_t piece, struct arena *arena)
 {
     struct catalog_check check = { .id = SPAN("region"), .name = SPAN("Health in its region") };

@@ -1,24 +1,27 @@
 /* regions: the catalogs of other regions.
  *
  * Each region publishes its services as keys "confman/catalog/REGION/NS/SERVICE/PIECE", which all
- * regions replicate. A piece holds about 64 instances, chosen by a hash of agent and ID, so a
- * change sends only one piece. The format of a piece must never change: a version byte, then for
- * each instance its agent, its ID, a status byte and its record without checks. The instances'
- * nodes follow in the same form, with an empty ID, at which older releases stop reading. The record
- * of a member's node has the member's name.
+ * regions replicate. Each such key is a piece. It holds about 64 instances, chosen by a hash of
+ * agent and ID, so a change sends only one piece.
  *
- * A mirror unpacks one region's pieces into a private store with its own catalog, so every API
- * serves another region with the same code as the local one. It contains only nodes that have
- * an instance, so a node that is missing from it may still exist. This module does no I/O. */
+ * The format of a piece must never change: a version byte, then for each instance its agent, its
+ * ID, a status byte and its record without checks. The instances' nodes follow in the same form,
+ * but with an empty ID. Older releases stop reading at the first empty ID, and so ignore the nodes.
+ * If a node is a cluster member, its record has the member's name.
+ *
+ * A mirror unpacks one region's pieces into a private store with its own catalog, so every API can
+ * serve remote and local services with the same code. A mirror contains only nodes that have an
+ * instance, so a node that it lacks may still exist. This module does no I/O. */
 #pragma once
 #include "core/catalog/catalog.h"
 
 #define CATALOG_PIECES "confman/catalog/"
 
 enum {
-    /* Limit on the average number of instances in one published key (piece) of a service. */
+    /* A service is published to other regions in several keys, called pieces. This limits the
+     * average number of instances per piece. */
     CATALOG_PIECE_INSTANCES = 64,
-    /* Limit on the average size of one published key (piece) of a service. */
+    /* Limit on the average size of a piece. */
     CATALOG_PIECE_BYTES = 64 << 10,
     /* Limit on the number of keys (pieces) over which one service is published. */
     CATALOG_PIECES_MAX = 1 << 16,

@@ -1,9 +1,8 @@
+/* Secondary indexes: checks by agent and check ID, and instances by address. The common cases need
+ * no index entry. A check with the ID "service:ID" is found through the instance ID in it, and an
+ * instance with its agent's address is found through that agent. */
 #include "core/catalog/catalog_int.h"
 #include "base/hash.h"
-
-/* Secondary indexes: checks by agent and ID, and instances by address. Most checks have the ID
- * "service:ID" of their instance, and most instances have their agent's address; these need no
- * entry. */
 
 struct catalog_named {
     struct catalog_instance *instance;
@@ -171,7 +170,8 @@ bool catalog_is_address_reused(const struct catalog *c, const struct catalog_ins
     return n != NULL;
 }
 
-/* Finds the index entries by parsing i->record, which must still be the record that was indexed. */
+/* Removes the instance's checks from the secondary index. Their IDs are read from i->record, so
+ * call this before that record is replaced. */
 void catalog_unindex_checks(struct catalog *c, struct catalog_instance *i)
 {
     struct catalog_record r;

@@ -62,7 +62,8 @@ void catalog_change_check_status(struct catalog_check *c, struct catalog_health 
                                  enum catalog_status status, struct span output, int64_t now_ms,
                                  struct arena *arena)
 {
-    /* An initial critical status is not recorded in the history. */
+    /* Append the old status to the history, unless it is only the critical status that a new check
+     * starts with. */
     if (c->since_ms || c->status < CATALOG_CRITICAL)
         append_history(c, h, arena);
     reset_pending(c);
@@ -97,8 +98,9 @@ static int64_t damping_ms(unsigned falls)
     return falls < DAMP_FALLS ? 0 : backoff_nth_delay_ms(falls - DAMP_FALLS, DAMP_MS, DAMP_MS_MAX);
 }
 
-/* True if the check must keep passing before it recovers. A wall clock that jumps back does not
- * extend the delay. */
+/* True if a flapping check has not yet passed for long enough to count as recovered. If the wall
+ * clock jumps back to before the start of the delay, the delay restarts, so that the check does not
+ * wait for the clock to catch up. */
 static bool delay_recovery(struct catalog_check *c, const struct catalog_health *h, int64_t now_ms)
 {
     int64_t ms = damping_ms(count_recent_failures(c, h, now_ms));

@@ -57,7 +57,8 @@ TEST(catalog_judge_counts_in_a_row)
     EXPECT(PASS(&o) == CATALOG_PASSING && o.c.failed == 0);
     EXPECT(FAIL(&o) == CATALOG_PASSING && FAIL(&o) == CATALOG_WARNING && o.c.failed == 2);
     EXPECT(FAIL(&o) == CATALOG_CRITICAL && o.c.failed == 0 && span_is(o.c.output, "so it is"));
-    /* Without a threshold every result counts at once. The first result always does. */
+    /* A result changes the status at once if no threshold is set for it. A check's first result
+     * does so even with a threshold. */
     arena_close(&o.arena);
     o = setup();
     arena_open(&o.arena, &heap);

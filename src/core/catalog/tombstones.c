@@ -1,7 +1,6 @@
+/* Iterates over the tombstones of recently deregistered instances. */
 #include "core/catalog/catalog_int.h"
 #include "base/check.h"
-
-/* Iterates over the tombstones of recently deregistered instances. */
 
 struct tombstone_query {
     const struct catalog_ns *ns;
@@ -10,7 +9,8 @@ struct tombstone_query {
     void *context;
 };
 
-/* The tree is ordered by revision, so subtrees that are too old are skipped. */
+/* Visits the tombstones of service instances in m->ns that are newer than m->revision, oldest
+ * first. The tree is ordered by revision, so older subtrees are skipped. */
 static void walk(const struct tree_node *node, const struct tombstone_query *m)
 {
     const struct catalog_tombstone *t = (const struct catalog_tombstone *)node;

@@ -47,8 +47,9 @@ static enum err plan_check_update(const struct catalog_scope *x, const struct ca
     return catalog_update_check(x, w->check_id, w->status, w->text, true, out);
 }
 
-/* Builds a registration that replaces the old record. A requested maintenance begins in the same
- * transaction, so that the instance never gets traffic in between. */
+/* Builds a registration that replaces the old record. If the request also turns on maintenance,
+ * that is done in the same transaction, so that the instance gets no traffic before its maintenance
+ * starts. */
 static enum err plan_overwrite(const struct catalog_scope *x, const struct catalog_write *w,
                                struct txn *out)
 {

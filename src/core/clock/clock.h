@@ -2,17 +2,18 @@
  * the other voters and with its own past.
  *
  * A clock is described by its base: its reading minus this member's monotonic time. The base of a
- * correct clock is nearly constant, so an old sample still reveals a jump that happened after it.
- * Pure. */
+ * correct clock is nearly constant, so a jump can be detected by comparing the current base with
+ * any earlier sample. This module does no I/O. */
 #pragma once
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 
 enum {
-    CLOCK_TOLERANCE_MS = 10000, /* clocks that are at most this far apart agree */
-    /* How long a reading of another member's clock stays valid, and how long a cluster's only voter
-     * distrusts its own clock after a jump. */
+    /* Two clocks count as agreeing if they differ by at most this much. */
+    CLOCK_TOLERANCE_MS = 10000,
+    /* This duration has two uses. A reading of another member's clock stays valid for this long. In
+     * a cluster with one voter, that voter distrusts its own clock for this long after a jump. */
     CLOCK_MEMORY_MS = 600000,
 };
 
@@ -37,8 +38,8 @@ struct clock_poll {
 /* The result of the vote on this member's wall clock. Initialize it to zero. */
 struct clock_verdict {
     enum clock_state state;
-    /* Our wall clock's offset from the monotonic clock when it was last trusted, and that time; 0
-     * if it never was. */
+    /* trusted_at_ms is when our wall clock was last trusted, and trusted_base_ms was its offset
+     * from the monotonic clock at that time. They are 0 if it was never trusted. */
     int64_t trusted_base_ms, trusted_at_ms;
     bool has_majority; /* at least two members agree on majority_base_ms */
     int64_t majority_base_ms;

@@ -7,7 +7,8 @@
  * longer. */
 enum { STEP_CHANGES = 40 };
 enum { FORMAT = 1, DELETES = 0xff, ID_DIGITS = 10, STEP_DIGITS = 6, IDS_PER_ERA = 10000 };
-/* The start of an ID range wraps at this number, so that batch IDs fit in ID_DIGITS digits. */
+/* The start of a region's range of batch IDs (config_id_base) wraps around at this number, so that
+ * the IDs fit in ID_DIGITS digits. */
 #define ID_BASE_END INT64_C(9000000000)
 
 /* ---- keys ---- */
@@ -57,7 +58,7 @@ struct span batch_state_name(enum batch_state state)
     return span_text(names[state]);
 }
 
-/* Returns false if the key holds something other than a valid batch head. */
+/* Parses a batch's main record (its head). Returns false if the record is invalid. */
 static bool read_head(const struct kv_version *v, struct arena *arena, struct batch *out)
 {
     struct jdoc *head;
@@ -256,7 +257,8 @@ int64_t batch_changes_remaining(const struct kv *kv, int64_t id, struct arena *a
     return left;
 }
 
-/* A step may only write configs, flags and environments, regardless of who stored it. */
+/* True if a batch step may write this key. Steps may write only configs, flags, shared rules and
+ * environment records, whichever user stored them. */
 static bool is_batch_writable(struct span key)
 {
     return span_starts(key, keys_prefix(KEYS_CONFIG)) || span_starts(key, keys_prefix(KEYS_FLAG)) ||

@@ -67,8 +67,9 @@ struct kv_op change_log_build_put_op(struct span key, struct span why, struct ar
     return (struct kv_op){ .type = KV_OP_PUT, .put = log };
 }
 
-/* A key whose change log key would exceed KEYS_BUFFER_BYTES is too long to be a config or flag, so
- * it has no change log. */
+/* Looks up the change log message of a version. The message's key is built in a buffer of
+ * KEYS_BUFFER_BYTES, which is enough for every config and flag. A longer key cannot have a change
+ * log. */
 struct span change_log_for_version(const struct kv *kv, const struct kv_version *v)
 {
     uint8_t room[KEYS_BUFFER_BYTES];
@@ -93,7 +94,8 @@ static void merge(const struct change *from, size_t low, size_t mid, size_t high
     }
 }
 
-/* Merge sort. Items usually arrive sorted, which a single pass detects. */
+/* Sorts the items by key with a merge sort. They usually arrive sorted, so that case is checked
+ * first. */
 void change_set_sort_by_key(struct change_set *c, struct arena *arena)
 {
     bool sorted = true;
@@ -148,8 +150,8 @@ bool change_ends_rollout(const struct change_set *c, struct span key, struct spa
            (span_starts(key, keys_prefix(KEYS_FLAG)) && flagset_is_flag_switched_off(value, arena));
 }
 
-/* Selects when to write a key although its value does not change. Each case includes the earlier
- * ones. */
+/* Selects when to write a key although its value does not change. Each mode also rewrites
+ * everything that the modes above it do. */
 enum rewrite {
     REWRITE_NEVER,
     REWRITE_FOR_ROLLOUTS, /* write an unchanged value if doing so ends the key's rollout */
@@ -304,8 +306,8 @@ bool change_set_exceeds_one_txn(const struct change_set *c)
     return c->n > (c->log.len ? CHANGES_MAX / 2 : CHANGES_MAX) || bytes > CHANGE_BYTES_MAX;
 }
 
-/* A dry run builds the same transaction; config_validate_request then stops it from being
- * written. */
+/* Builds the change set's transaction. It is also built for a dry run, in which
+ * config_validate_request validates it and keeps it from being written. */
 void change_build_txn(struct change_set *c, struct arena *arena, struct outcome *out)
 {
     size_t max = c->log.len ? CHANGES_MAX / 2 : CHANGES_MAX;

@@ -104,7 +104,7 @@ static void read_environment(struct change_parser *r)
     r->x->type = KV_JSON;
 }
 
-/* A config whose value is a reference to a field of a secret. */
+/* Parses a change that sets a config to a reference to one field of a secret. */
 static void read_reference(struct change_parser *r)
 {
     struct span name_space = string_field(r, "namespace", SPAN("secret"));

@@ -154,7 +154,7 @@ static void on_dangling_reference(void *context, enum link_kind kind, struct spa
     add_error(c, ERR_REFERRED, &f);
 }
 
-/* Deleting something that is still referenced is an error, unless the caller forces it. */
+/* Refuses to delete a config, flag or shared rule that is still referenced, unless forced. */
 static void check_still_referenced(struct validator *c, struct span key, struct span after)
 {
     const struct kv_version *now = kv_get(c->kv, key, 0);
@@ -178,7 +178,7 @@ static void add_limit_error(struct validator *c)
               &(struct config_fault){ .message = SPAN(IMPACT_OVER_MESSAGE) });
 }
 
-/* Compiling counts as work, because a request can use more schemas than the cache holds. */
+/* Compiling is charged to the work budget: a request can use more schemas than the cache holds. */
 static const struct schema *get_schema(struct validator *c, const struct kv_version *stored)
 {
     struct schemas_stats before, after;
@@ -203,7 +203,7 @@ static bool check_config(struct validator *c, struct config *config)
     if (c->consent->judged && resolve_has_references(config->value))
         return true;
     if (!check_references(c, config))
-        return true; /* continue, to report errors in other configs */
+        return true; /* keep validating, so that errors in other configs are reported too */
     while (c->schemas && config_rule_walk_next_name(&walk)) {
         const struct kv_version *v = config_rule_find(c->kv, KEYS_SCHEMA, walk.name, c->scratch);
         if (v && !check_schema_match(c, config, walk.name, get_schema(c, v)))
@@ -286,8 +286,8 @@ static void check_guard(struct validator *c, const struct kv_put *put)
 
 /* ---- enforcing guards and schemas on the values that a write reaches ---- */
 
-/* Starts an error about a value. It names the written key in place of a value that the caller
- * cannot read. */
+/* Creates an error that names the affected value. If the caller cannot read that value, the error
+ * names the written key that affects it instead. */
 static struct config_fault fault_about(struct validator *c, const struct impact_value *v)
 {
     struct config_fault f = { .environment = v->environment->name, .key = v->name };
@@ -327,7 +327,7 @@ static void add_guard_error(struct validator *c, const struct guard_walk *w, enu
     add_error(c, e, &f);
 }
 
-/* Rollouts change configs and existing flags only, so the advice depends on what is written. */
+/* The advice depends on what is written: a rollout can change only configs and existing flags. */
 static const char *rollout_advice(const struct validator *c, const struct impact_value *v)
 {
     struct found any;
@@ -411,9 +411,9 @@ static bool violates(struct validator *c, const struct schema *schema, enum impa
            is_invalid(c, schema, value);
 }
 
-/* True if the config `v` already violated the schema before the transaction. If its environment
- * only starts to inherit the config now, there is no old value there to test. The config is then
- * tested as two other environments saw it: the one that stores it, and the new parent. */
+/* True if the config `v` already violated the schema before the transaction. If v's environment
+ * inherits the config only after the transaction, it has no old value to test. In that case the old
+ * value is tested in two other environments: the one that stores the config, and the new parent. */
 static bool was_invalid(struct validator *c, const struct impact_value *v,
                         const struct schema *schema)
 {
@@ -429,9 +429,9 @@ static bool was_invalid(struct validator *c, const struct impact_value *v,
                    (parent.len && violates(c, schema, IMPACT_BEFORE, source, parent, value)));
 }
 
-/* True if a batch step can skip this schema. The batch was validated as a whole, and a value may be
- * invalid between two steps. The check is needed only if the schema is newer than the batch, or
- * another user has written the config since. */
+/* True if a batch step can skip validating `source` against this schema. The batch's final result
+ * was validated in advance, and a value may be invalid between two steps. The step must validate
+ * only if, since then, the schema has changed or another user has written the config. */
 static bool batch_has_checked(const struct validator *c, const struct kv_version *schema,
                               struct span source)
 {
@@ -547,7 +547,8 @@ static bool find_review_guard(struct guard_walk *w)
     return false;
 }
 
-/* The error names no key, because the caller may not be allowed to see the rollout. */
+/* Refuses the write if a guard requires approvals or a rollout for `v`, which would change for the
+ * clients of `r`. The error omits the key, as the caller may not be allowed to see the rollout. */
 static void on_staged_reader(void *context, const struct rollout *r, struct impact *staged,
                              const struct impact_value *v)
 {
@@ -563,7 +564,7 @@ static void on_staged_reader(void *context, const struct rollout *r, struct impa
     add_error(c, ERR_ROLLOUT_OVERLAPS, &f);
 }
 
-/* The error names no key, because the caller may not be allowed to see the rollout. */
+/* The error omits the key, because the caller may not be allowed to see the rollout. */
 static void add_staged_error(struct validator *c, enum err e, const struct rollout *r,
                              const char *what)
 {
@@ -744,8 +745,8 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
     return ERR_OK;
 }
 
-/* Checks one put or delete; routes never delete configs by range. Returns false to stop
- * checking. */
+/* Checks the put or deletion of one config. Range deletions need no handling, because no route
+ * deletes configs by range. Returns false to stop checking. */
 static bool check_change(struct validator *c, struct span key, struct span value, uint8_t type,
                          bool deletes)
 {
@@ -756,8 +757,8 @@ static bool check_change(struct validator *c, struct span key, struct span value
     return deletes || check_config(c, &config);
 }
 
-/* Writing a key that is being rolled out ends the rollout, so the caller must confirm the write.
- * Switching a feature flag off needs no confirmation. */
+/* Refuses a write to a key that is being rolled out, because it would end the rollout. It is
+ * allowed if it switches a flag off, or if the caller sets now=true and may bypass the rollout. */
 static void check_active_rollout(struct validator *c, const struct kv_op *op, struct span key)
 {
     const struct config_write_options *meant = c->consent;
@@ -801,8 +802,8 @@ static void check_environment(struct validator *c, struct span key, bool deletes
 static void check_prerequisites(struct validator *c, const struct kv_put *put)
 {
     struct config_fault f;
-    /* Skip the final write of a rollout. Its flags were checked at its start, and again at every
-     * change of an environment's parent. */
+    /* Skip the final write of a rollout. The prerequisites of its flags were already checked when
+     * the rollout started, and again whenever an environment's parent changed. */
     if ((c->consent->rollout && c->consent->accepted) ||
         span_starts(put->key, keys_prefix(KEYS_CONFIG)))
         return;
@@ -825,7 +826,7 @@ static void check_variants(struct validator *c, const struct kv_put *put)
         add_error(c, ERR_FLAG_INVALID, &f);
 }
 
-/* Sets *configs if guards can apply to the operation. Returns false to stop checking. */
+/* Checks one operation. Sets *configs if guards can cover it. Returns false to stop checking. */
 static bool check_op(struct validator *c, const struct kv_op *op, bool *configs)
 {
     bool deletes = op->type == KV_OP_DELETE;

@@ -29,7 +29,7 @@ enum {
     CONFIG_KEY_MAX = 256,
     ENVIRONMENT_NAME_MAX = 50,
     CONFIG_AUTHOR_MAX = 100,
-    /* Length of an inheritance chain, including the environment itself. */
+    /* Maximum length of an inheritance chain, including the environment itself. */
     ENVIRONMENT_LEVELS_MAX = 8,
     ENVIRONMENTS_MAX = 200, /* maximum number of environment records */
 };
@@ -183,8 +183,8 @@ struct config_write_options {
     bool as_draft;
     bool now;     /* the caller bypasses an active rollout, or a guard that requires one */
     bool rollout; /* the write comes from a rollout */
-    /* True for a rollback or the end of a rollout. Their feature flags passed validation earlier,
-     * so the check for missing variants is skipped. */
+    /* True for a rollback or the end of a rollout. The feature flags that these write have already
+     * passed validation, so the check for missing variants is skipped. */
     bool accepted;
     bool restores_all; /* the write is a full rollback, which also restores environments' parents */
     bool keeps_unchanged; /* a value is written even if the key already has it */
@@ -209,7 +209,8 @@ struct config_fault {
     struct span message;
 };
 struct config_faults {
-    struct config_fault *items; /* CONFIG_FAULTS_MAX entries, allocated with the first error */
+    /* An array of CONFIG_FAULTS_MAX, allocated when the first error is added. */
+    struct config_fault *items;
     size_t n;
     bool more;
     /* if a guard refuses the write: the affected environments and guards, as JSON */
@@ -269,7 +270,7 @@ struct resolving {
     struct read_set *seen;    /* records the keys that were read; may be NULL */
     const struct rollout_view *view; /* the rollout values that this reader gets, or NULL */
     bool secrets;          /* true to decrypt secrets, false to leave their references unresolved */
-    bool hashes_templates; /* true to compute template_hash even without secrets */
+    bool hashes_templates; /* compute the result's template_hash even if `secrets` is false */
     /* If set, references without an environment are looked up in this list of environments, instead
      * of in one environment and its parents. The caller must then pass chain[0] itself as the
      * `environment` argument of resolve(). */
@@ -301,9 +302,9 @@ bool resolve_has_references(struct span value);
  * ERR_PERMISSION_DENIED, and those of reading a secret. */
 enum err resolve(struct resolving *r, struct span key, struct span environment, struct span value,
                  uint8_t type, struct span *out) MUST_CHECK;
-/* Call this after resolve() has failed with needs_secret set. It computes the template_hash that
- * resolve() would give if the secrets were readable. Returns false if a reference to something
- * other than a secret fails too. */
+/* Computes the template_hash that resolve() would give if all secrets were readable. Call it after
+ * resolve() has failed with needs_secret set. Returns false if the value also has a broken
+ * reference that is not to a secret. */
 bool resolve_complete_template_hash(struct resolving *r, struct span key, struct span environment,
                                     struct span value, uint8_t type);
 /* Resets the limits for the next config of a response. Returns the work done since the last call,
@@ -390,7 +391,7 @@ struct change_set {
     /* Changes computed in advance by the batch planner, if they fit in one transaction. */
     const struct change *given;
     size_t n_given;
-    /* Number of changes without effect that the batch planner has already dropped. */
+    /* Number of no-op changes that the batch planner has already removed from `given`. */
     size_t so_before;
     struct span log; /* the change log message; empty if none was given */
     bool dry_run;
@@ -401,7 +402,9 @@ struct change_set {
     bool partial;
     /* True if changes that exceed one transaction may be split into several (a batch). */
     bool gathers;
-    bool large; /* the changes may be too many for one transaction, so planning is skipped */
+    /* True if the changes may not fit in one transaction, so that the batch planner must handle
+     * them. */
+    bool large;
     struct change_error faults[CHANGE_FAULTS_MAX];
     size_t n_faults;
     /* Computes the list of changes (`items`) from the request. Errors: ERR_COMPACTED,
@@ -417,7 +420,7 @@ struct change_set {
     bool has_time;    /* true if the rollback's target is given as a time (at_ms) */
     bool has_version; /* true if the rollback's target is given as a version of one key */
     int64_t at_ms;    /* the rollback's target as Unix time */
-    int64_t version;  /* the rollback's target as a version of the single key being rolled back */
+    int64_t version;  /* the version to restore, in a rollback of a single key */
     int64_t undoes;   /* id of the batch being undone, or 0 */
     int64_t batch;    /* id of the batch that this set was stored as, or 0 */
     /* The changes as given in the request, for change_set_plan_listed_changes and drafts. */
@@ -440,7 +443,7 @@ struct change_set {
 /* The result of planning a change set. */
 struct outcome {
     enum {
-        OUTCOME_WRITES,        /* the set's txn must be written */
+        OUTCOME_WRITES,        /* the change set's transaction must be proposed */
         OUTCOME_LARGE,         /* too large for one transaction; must be written as a batch */
         OUTCOME_PLANNED,       /* nothing to write: a dry run, or no change has an effect */
         OUTCOME_INVALID,       /* the set has errors, listed in set->faults */
@@ -448,7 +451,7 @@ struct outcome {
         OUTCOME_REFUSED,       /* rejected; see err and detail */
     } kind;
     enum err err;
-    const char *detail; /* may be NULL */
+    const char *detail; /* an error message; may be NULL */
     int64_t version;    /* for OUTCOME_REFUSED, the current version; negative if not reported */
     struct config_faults faults;
     /* The change set, for OUTCOME_PLANNED and OUTCOME_INVALID; otherwise may be NULL. */
@@ -511,9 +514,9 @@ enum err change_merge_join_key_ranges(const struct kv *kv, const struct change_w
                                                    const struct kv_version *y),
                                       void *context) MUST_CHECK;
 
-/* An import of a file of names and values into an environment's configs, or into its flags if the
- * file is {"flags": {name: definition}, "$evaluators": {name: rule}}. Values that are already in
- * the store are not rewritten. */
+/* An import of a file into one environment. The file normally holds names and values, which become
+ * configs. A file of the form {"flags": {name: definition}, "$evaluators": {name: rule}} is
+ * imported as flags instead. Values that are already in the store are not rewritten. */
 struct import {
     struct span prefix;
     struct span keep; /* If not empty, the mode "replace" does not delete names with this prefix. */
@@ -575,8 +578,9 @@ struct batch {
     struct span why; /* the reason, if the batch is stopped */
     int64_t changes, unchanged;
     int64_t undoes; /* id of the earlier batch that this batch undoes, or 0 */
-    /* True if the request did not set now=true, which bypasses rollouts. Batches stored before
-     * cluster version 11 do not record this, and have false. */
+    /* True if the request is known not to have set now=true, which bypasses rollouts. It is false
+     * for a batch stored before cluster version 11, because those batches do not record the
+     * setting. */
     bool without_now;
     const struct kv_version *head; /* the batch's main record in the store */
 };
@@ -700,7 +704,7 @@ bool guard_can_apply_to_raw_write(const struct kv *kv, const struct request *r);
  */
 bool guard_raw_write_needs_check(const struct links *links, const struct kv *kv,
                                  const struct request *r);
-/* Returns the names of the guards that lack "refuse_raw", which point into the store. */
+/* Returns the names of the guards that lack "refuse_raw". The names point into the store. */
 const struct span *guard_list_allowing_raw(const struct kv *kv, struct arena *arena, size_t *n);
 enum guard_raw_verdict { GUARD_RAW_ALLOWED, GUARD_RAW_OVERRIDDEN, GUARD_RAW_REFUSED };
 /* Checks a raw (key-value API) write against the guards that have "refuse_raw" set. If the
@@ -831,8 +835,8 @@ enum err draft_not_found_error(const struct change_set *c, struct arena *arena) 
 enum err draft_authorize_view(const struct change_set *c, const struct draft *d,
                               struct arena *arena) MUST_CHECK;
 /* Checks that the caller can propose, approve or publish a draft that changes only this key.
- * DRAFT_APPROVE is also allowed if the caller can approve the waves of a rollout that a guard
- * requires. */
+ * DRAFT_APPROVE also succeeds if a guard requires a rollout for the key and the caller can approve
+ * that rollout's waves. */
 enum err draft_authorize_key(const struct config_callbacks *world, const struct kv *kv,
                              enum draft_verb verb, struct span key, struct arena *arena) MUST_CHECK;
 /* Whether the caller can approve the waves of the rollout that guards require for this key. */

@@ -36,7 +36,8 @@ enum err environment_check_deletion(const struct config_callbacks *world, const 
  * ENVIRONMENTS_MAX limit the compare's cost. */
 struct kv_compare config_build_unchanged_compare(const struct kv *kv, enum keys_name keys);
 
-/* Compares added to a write to detect changed schemas and guards; references add more. */
+/* Number of compares that are added to a write to detect a concurrent change of schemas or guards.
+ * Compares for referenced keys are not included. */
 enum { CONFIG_RULE_COMPARES = 2 };
 
 /* Iterates over the names of the schemas or guards that can apply to a config key: the key itself,
@@ -141,11 +142,12 @@ enum err reference_find_cycle(struct cycles *r, struct span environment, struct 
 /* ---- resolve.c ---- */
 
 enum {
-    RESOLVE_DEPTH_MAX = 16,        /* length of a chain of references */
+    RESOLVE_DEPTH_MAX = 16,        /* maximum length of a chain of references */
     RESOLVE_REFERENCES_MAX = 1000, /* most references followed for one config read or one write */
     RESOLVE_BYTES_MAX = 4 << 20,   /* output bytes, summed over all expansion steps */
     RESOLVE_PARSED_MAX = 16 << 20, /* bytes of JSON parsed to follow references */
-    RESOLVE_REFERENCE_COST = 4096, /* One reference counts as this many bytes of work. */
+    /* Resolving one reference is charged to the work budget as this many bytes. */
+    RESOLVE_REFERENCE_COST = 4096,
 };
 struct found {
     struct span value;
@@ -174,10 +176,11 @@ bool link_parse_store_key(struct span key, enum link_kind *kind, struct span *en
 bool link_flag_may_refer(struct span value);
 /* Builds an index that covers only guards, not references. The caller must close it. */
 struct links *links_open_for_guards(const struct kv *kv, struct alloc *alloc);
-/* The next three functions answer exactly if they are given an index. If `l` is NULL, they cannot
- * know, and return true. */
+/* The next three functions are exact if `l`, the index of references and guards, is given. If `l`
+ * is NULL, they conservatively return true. */
 bool links_guard_may_refuse_raw(const struct links *l);
-bool links_may_cross_environments(const struct links *l); /* a reference names an environment */
+/* True if some reference names an environment. */
+bool links_may_cross_environments(const struct links *l);
 bool links_may_have_children(const struct links *l, struct span environment, struct arena *arena);
 /* Visits each environment that a guard lists by name, if that guard restricts changes. Stops when
  * the callback returns false. */
@@ -185,9 +188,10 @@ void links_for_each_guarded_environment(const struct links *l,
                                         bool (*visit)(void *context, struct span name),
                                         void *context);
 
-/* Calls the callback for each key that refers to the target, until the callback returns false.
- * `place` is the environment of the referring keys. If `exactly` is set, it is instead the
- * environment that their references name. For a secret, it is the namespace. */
+/* Calls the callback for each key that refers to `name`, until the callback returns false. `place`
+ * narrows the search. By default it is the environment that holds the referring keys. If `exactly`
+ * is set, it is the environment that is written in the references. If `name` is a secret, `place`
+ * is the secret's namespace. */
 size_t links_for_each_referrer(const struct links *l, enum link_kind kind, bool exactly,
                                struct span place, struct span name, struct arena *arena,
                                bool (*tell)(void *context, struct span key), void *context);
@@ -199,9 +203,9 @@ struct fval flag_parse_prerequisites(struct span definition, struct arena *arena
 
 /* ---- variants.c ---- */
 
-/* Approximate limit on the bytes of shared flag rules that validating one write may examine. If a
- * rule beyond the limit names a missing variant, the error appears only when the flag is
- * evaluated. */
+/* Approximate limit on the bytes of shared flag rules that are examined to validate one write.
+ * Rules beyond the limit are not checked. If one of them selects a missing variant, the error
+ * appears only when the flag is evaluated. */
 enum { VARIANT_WORK_MAX = 16 << 20 };
 struct variant_check *variant_check_open(const struct config_callbacks *world, const struct kv *kv,
                                          const struct kv_txn *txn, struct arena *arena);
@@ -225,7 +229,8 @@ struct dangling {
     struct parsed_flagset *flagsets; /* parsed shared flag rules, cached in flagsets_arena */
     struct arena *flagsets_arena;
     size_t looked; /* referrers examined so far */
-    /* The config, flag or rule being deleted, to which references are searched. */
+    /* The config, flag or shared rule that is being deleted. The search looks for references to
+     * it. */
     struct span environment, name;
     struct span told[CONFIG_FAULTS_MAX]; /* referrers already reported, to avoid duplicates */
     size_t n_told;
@@ -295,12 +300,12 @@ enum err draft_authorize_publish(const struct change_set *c) MUST_CHECK;
  * permissions put, delete, "propose", "approve" or "publish". Write access to the key
  * "confman/draft" (without the trailing slash) also suffices. */
 enum err draft_authorize_propose(const struct change_set *c, struct span as_user) MUST_CHECK;
-/* Checks that, for every key, as_user (empty for the caller) can both put and delete it or has the
- * "approve" permission. */
+/* Checks that as_user (empty for the caller) may review the changes. For every key, that needs
+ * either the "approve" permission, or both put and delete. */
 enum err draft_authorize_review(const struct change_set *c, struct span as_user) MUST_CHECK;
-/* Checks that the caller may review the draft. There are two ways to qualify. The caller may have
- * review permission on all keys that the draft changes. Or it may have read permission on those
- * keys, and review permission on the guarded values that they affect. */
+/* Checks that the caller may review the draft. The caller qualifies with review permission on all
+ * keys that the draft changes. It also qualifies with read permission on those keys, plus review
+ * permission on the guarded values that they affect. */
 enum err draft_authorize_reviewer(const struct change_set *c, const struct kv *kv,
                                   struct arena *arena) MUST_CHECK;
 /* Checks that the caller can edit, delete or unschedule the draft: its author and reviewers can. */
@@ -355,6 +360,6 @@ void config_validator_close(struct review *r);
 enum err config_validate_mesh(const struct resolving *scope, bool forced, struct span key,
                               struct span value, struct config_faults *faults, struct arena *arena);
 
-/* Returns the next string of the JSON text that is not a name, with its quotes, and moves *at past
- * it. Returns an empty span if there is none. */
+/* Returns the next string value in the JSON text, with its quotes, and moves *at past it. Field
+ * names are skipped. Returns an empty span if there is none. */
 struct span config_next_json_string(struct span json, size_t *at);

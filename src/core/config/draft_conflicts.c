@@ -1,5 +1,5 @@
-/* Finds what keeps a draft from being published because it changed after the draft was proposed:
- * one of the draft's own keys, or an inherited flag that was switched off. */
+/* Finds the conflicts that keep a draft from being published. There is a conflict if, since the
+ * draft was proposed, one of its keys was written or an inherited flag was switched off. */
 #include "core/config/draft_conflicts.h"
 #include "core/config/impact.h"
 #include "core/flagset/flagset.h"

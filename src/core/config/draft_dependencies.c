@@ -27,8 +27,9 @@ struct dependency {
     struct span source; /* the store key that holds the value; empty if there is none */
     struct found value;
     bool written; /* true if the draft or rollout itself writes this value */
-    /* True if this is an overridden config that Spring clients fall back to, because the change
-     * removes a property from the override. */
+    /* True if this is an ancestor environment's config that the change exposes to Spring clients:
+     * the change removes a property from the overriding config, so they get that property from this
+     * one. */
     bool uncovered;
     struct dependency *next;
 };
@@ -43,7 +44,8 @@ struct closure {
     struct arena *scratch;
 };
 
-/* Hashes with a fixed hash key, because digests are stored and compared later. */
+/* Adds `number` and `bytes` to a digest. No random hash seed is used, because digests are stored
+ * and must be reproducible later. */
 static uint64_t digest_add(uint64_t digest, uint64_t number, struct span bytes)
 {
     return siphash((struct siphash_key){ digest, number }, bytes, SPAN_NONE);
@@ -91,8 +93,10 @@ static void on_reference(void *context, const struct reference *r)
     add_target(c, LINK_CONFIG, r->environment, r->key);
     if (!(reader->spring || c->current->uncovered) || r->environment.len)
         return;
-    /* Add the other places where the reference may be resolved for a Spring client. If the client's
-     * environment has no parent, these are that environment and "default". */
+    /* A Spring client may resolve the reference in other environments too, so add those
+     * dependencies. An application's root config, such as "shop/", is resolved in the client's own
+     * environment. If that environment has no parent, any reference may resolve there or in
+     * "default". */
     bool alone = reader->environment->levels[c->side] == 1;
     if (alone || impact_is_spring_app_root_key(reader->name))
         add_target(c, LINK_CONFIG, reader->environment->name, r->key);
@@ -218,7 +222,9 @@ static bool is_new(const struct closure *before, const struct dependency *d)
 
 /* ---- approvals ---- */
 
-/* The order of the dependencies differs between members, so they are sorted by name. */
+/* Returns a digest of the dependencies that are new in `after`, or come from another key than in
+ * `before`. Those that the change itself writes are left out. They are sorted by name first,
+ * because each member may find them in a different order. */
 static uint64_t digest_of_new(const struct closure *before, const struct closure *after)
 {
     struct arena *arena = after->impact->arena;
@@ -244,9 +250,10 @@ static uint64_t digest_of_new(const struct closure *before, const struct closure
     return digest;
 }
 
-/* Returns the change set without the items that change nothing. A rollout omits such items, and
- * must get the same digest as its draft. The member's external value sources are omitted too, so
- * that they cannot affect the digest. */
+/* Returns a copy of the change set from which to compute a digest of dependencies. Items that
+ * change nothing are left out, because a rollout omits them and must get the same digest as its
+ * draft. The copy has no callbacks for external sources such as Vault, so that this member's
+ * settings cannot affect the digest. */
 static struct change_set effective_changes(const struct change_set *c, const struct kv *kv,
                                            struct arena *arena)
 {
@@ -323,8 +330,8 @@ static void index_guarded(struct impact *m, struct map *out)
     map_close(&after.by_name);
 }
 
-/* Returns the values that the changes affect, and their environments. With `guarded_only`, returns
- * only those that need approvals, or on which such a value depends. */
+/* Returns the values that the changes affect, and their environments. With `guarded_only`, a value
+ * is returned only if it needs approvals, or if a value that needs approvals depends on it. */
 static struct reached find_reached(const struct change_set *c, const struct kv *kv,
                                    bool guarded_only, struct arena *arena)
 {
@@ -431,7 +438,7 @@ static bool approval_covers(const struct jdoc *reached, const struct reached *gu
     if (jdoc_is(reached, JDOC_ARRAY) && reached->n &&
         reached->items[reached->n - 1].type == JDOC_OBJECT)
         return covers && covers_values(&reached->items[reached->n - 1], guarded, arena);
-    /* An approval from an older version lists only environments. */
+    /* An approval stored by an older release lists only environments, not single values. */
     for (size_t i = 0; i < guarded->n && covers; i++)
         covers = draft_json_array_contains(reached, guarded->names[i]);
     return covers;
@@ -503,7 +510,7 @@ void impact_collect_dependency_keys(struct impact *m)
 
 struct staged_search {
     struct impact *write;
-    struct map names; /* names of the configs that the write's impact has examined */
+    struct map names; /* names of the configs that the impact analysis `write` has examined */
     struct map rules; /* the shared rules that the write changes, by environment and name */
     bool named;       /* result: a value being rolled out may depend on one of `names` or `rules` */
     staged_reader_callback *visit;
@@ -531,9 +538,9 @@ static void on_staged_reference(void *context, const struct reference *r)
     s->named = s->named || map_get(&s->names, hash_bytes(r->key, 0));
 }
 
-/* A quick test that rules out rollouts unrelated to the write. Checking the rollout's direct
- * references is enough, because the write's impact already lists every config that depends on a
- * written key. */
+/* Returns false if the rollout's values (`staged`) certainly do not depend on the write. This quick
+ * test looks only at their direct references. That is enough, because the write's impact analysis
+ * already lists every config that depends on a written key. */
 static bool may_depend_on_write(struct staged_search *s, const struct kv_txn *staged,
                                 struct arena *arena)
 {
@@ -547,8 +554,9 @@ static bool may_depend_on_write(struct staged_search *s, const struct kv_txn *st
         } else if (span_starts(op->put.key, keys_prefix(KEYS_FLAG))) {
             s->named = s->rules.n && link_flag_may_refer(op->put.value);
         } else {
-            /* Look for the rolled-out config's own name as well as for its references. If its new
-             * value drops a property, Spring clients fall back to the config of the same name in an
+            /* Check whether the write affects the rolled-out config's own name, as well as the
+             * configs that it refers to. The own name matters for Spring clients: if the new value
+             * drops a property, they get that property from the config of the same name in an
              * ancestor environment, which the write may change. */
             rollout_split_key(op->put.key, &environment, &name);
             s->named = map_get(&s->names, hash_bytes(name, 0)) != NULL;
@@ -587,8 +595,8 @@ static bool write_changes(const struct staged_search *s, const struct kv_txn *st
 {
     const struct impact *m = s->write;
     struct span chain[ENVIRONMENT_LEVELS_MAX];
-    /* Besides configs, only shared rules need checking, because a guarded rollout cannot add a
-     * prerequisite flag. */
+    /* A dependency that is not a config is a shared rule or a prerequisite flag. Only shared rules
+     * are checked, because a guarded rollout cannot add a prerequisite flag. */
     if (d->kind != LINK_CONFIG)
         return d->kind == LINK_RULE && map_get(&s->rules, rule_hash(d->environment, d->name));
     size_t levels =

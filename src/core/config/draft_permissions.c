@@ -157,9 +157,9 @@ enum err draft_authorize_edit(const struct change_set *c, const struct kv *kv,
     return draft_authorize_review(&demands.keys, SPAN_NONE);
 }
 
-/* An approval is valid only for the edit that the reviewer saw. Comparing edit numbers is not
- * enough, because they restart at 1 if the key is deleted and recreated through another API. So the
- * approval must also be newer than the record. */
+/* True if the approval is for the draft's current edit, the only one for which it can count.
+ * Comparing edit numbers is not enough, because they restart at 1 if the draft's key is deleted and
+ * recreated through another API. So the approval must also be newer than the draft's record. */
 static bool is_for_current_edit(const struct draft_event *v, const struct draft *d)
 {
     return v->edit == kv_version(d->record) && draft_key_is_newer(v->stands, d->record);

@@ -77,7 +77,8 @@ static bool parse_canonical_record(struct span record, struct span *parent)
            environment_name_is_valid(*parent);
 }
 
-/* Clients can write this key through other APIs, so a malformed record means no parent. */
+/* Returns the parent that an environment's record names. A record can be malformed, because clients
+ * can write its key through other APIs. Such a record counts as having no parent. */
 struct span environment_parse_parent(struct span record, struct arena *arena)
 {
     char why[JSONR_WHY_MAX];
@@ -292,7 +293,8 @@ enum err environment_check_deletion(const struct config_callbacks *world, const 
     return children ? ERR_REFERRED : ERR_OK;
 }
 
-/* The checks depend on all records, so the transaction requires that none has changed. */
+/* Builds the transaction that writes or deletes an environment's record. It commits only if no
+ * environment's record has changed meanwhile, because the validation depended on all of them. */
 static struct kv_txn record_txn(const struct kv *kv, struct kv_op *ops, size_t n,
                                 struct arena *arena)
 {

@@ -1,5 +1,5 @@
-/* Applies the checks of drafts and guards to a change whose value is not known, to explain
- * permissions. */
+/* Explains permissions for `confman auth can-i`, by running the draft and guard checks on a change
+ * whose value is not known. */
 #include "base/check.h"
 #include "core/config/impact.h"
 

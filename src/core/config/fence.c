@@ -1,11 +1,13 @@
-/* Builds the compares that fail a write if a concurrent write has changed which values it affects.
+/* Builds the compares that make a write fail if a concurrent write has changed the set of values
+ * that it affects.
  *
  * For example, one client edits config A while another makes the guarded config B refer to A. The
- * first write never read B, so comparing the keys that it read cannot detect the race. Therefore a
- * write that changes such dependencies (impact.structural) also puts the key "confman/fence", and
- * every validated write requires that key to be unchanged. For the opposite order of commits, a
- * structural write also compares the keys that it read. Ordinary writes never conflict with each
- * other.
+ * edit of A never read B, so comparing the keys that it read cannot detect the race. Therefore a
+ * structural write, one that changes such dependencies (impact.structural), also puts the key
+ * "confman/fence", and every validated write requires that key to be unchanged. That stops the edit
+ * of A if it comes second. If it comes first, the structural write fails instead, because a
+ * structural write also compares the keys that it read. Writes that are not structural never
+ * conflict with each other.
  *
  * While a guard has "refuse_raw", raw writes follow the same rules. They carry the compares and the
  * put in a struct request_fence. */

@@ -157,7 +157,8 @@ static void diff_pages(struct gather *g, const struct kv_page *then, const struc
     }
 }
 
-/* Reads one page of old keys and one of current keys, and compares the range that both cover. */
+/* Plans the next part of a rollback. Reads one page of keys at the target revision and one page of
+ * current keys, and compares them within the key range that both pages cover. */
 static bool rollback_step(struct gather *g)
 {
     struct change_set *c = g->c;
@@ -238,7 +239,7 @@ static void undo_key(void *context, struct span key, bool deleted)
 struct step_check {
     const struct kv *kv;
     int64_t revision;
-    bool unchanged; /* no key visited so far has changed at the revision */
+    bool unchanged; /* true if none of the keys visited so far was written at `revision` */
 };
 
 static void check_step_key(void *context, struct span key, bool deleted)
@@ -252,8 +253,9 @@ static void check_step_key(void *context, struct span key, bool deleted)
                    before == after;
 }
 
-/* Sharing a step's record with regions, or copying it to one, gives the record a new revision. That
- * revision no longer identifies the step's writes. */
+/* True if the record of a completed batch step was rewritten by replication between regions.
+ * Sharing the record with other regions, or copying it to one, gives it a new revision. That
+ * revision then no longer identifies the step's writes. */
 static bool step_was_copied(const struct kv *kv, const struct kv_version *done)
 {
     struct step_check s = { kv, done->mod_revision, true };
@@ -331,9 +333,10 @@ void batch_planner_sort_changes(struct gather *g)
     g->at = 0;
 }
 
-/* Checks permissions before schemas, so that an unauthorized caller learns nothing about schemas.
- * For a flag import it also checks read permission, because the response reveals the old flags and
- * the request parser has not checked that. */
+/* Authorizes the next `budget` operations. This runs before schema validation, so that an
+ * unauthorized caller learns nothing about schemas. A flag import also needs read permission,
+ * because its response reveals the old flags. The request parser does not check that permission, so
+ * it is checked here. */
 static enum err authorize_step(const struct gather *g, size_t budget)
 {
     const struct config_callbacks *world = g->c->world;

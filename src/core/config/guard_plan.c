@@ -1,19 +1,21 @@
 /* Merges the rollout plans of all guards that a change affects, in two steps.
  *
- * First, the nested guards of each value are merged. The outermost plan applies, including its
- * defaults, and an inner plan can only make it stricter.
+ * First, each value gets one plan from the guards on its nested prefixes, such as "shop/" and
+ * "shop/db/". The outermost guard's plan applies, including its defaults, and an inner guard's plan
+ * can only make it stricter.
  *
- * Then the remaining plans are merged as equals. The result must be at least as strict as each of
- * them, or the rollout is refused. */
+ * Then the resulting plans are merged, and none of them takes precedence. The result must be at
+ * least as strict as each of them, or the rollout is refused. */
 #include "base/check.h"
 #include "core/config/impact.h"
 #include "core/rollout/rollout.h"
 
-/* Charged to the work budget for each plan that is merged for a value. */
+/* Cost of merging one rollout plan for one value, charged to the work budget. */
 enum { MERGE_COST = 1024 };
 
-/* Which value of a plan setting is the stricter one. With SAME, no value is stricter than another.
- * OPTIONAL is like SAME, but a set value is stricter than an unset one. */
+/* How to merge two values of a rollout plan setting. With LARGEST or SMALLEST, that value is the
+ * stricter one and wins. With SAME, neither is stricter, so plans of equal rank must agree.
+ * OPTIONAL is like SAME, except that a set value wins over an unset one. */
 enum preference { LARGEST, SMALLEST, OPTIONAL, SAME };
 static const struct {
     const char *name;
@@ -51,7 +53,7 @@ struct plan_list {
     struct plan_list *next;
 };
 
-/* The guards of one value that require a rollout. */
+/* The guards that cover one value and require a rollout. */
 struct value_guards {
     /* The guards' rollout plans: first from guards that cover the value indirectly (see
      * guard_covers), then from guards whose name matches it. Each group has the innermost guard
@@ -72,8 +74,9 @@ struct merged_plan {
     struct arena *arena;
     const struct jdoc *defaults;
     struct setting settings[FIELDS], waves;
-    struct setting written;  /* the innermost plan of a key that is written directly */
-    struct wave_list *lists; /* the distinct waves of all values */
+    /* The innermost guard's plan for the keys that the rollout writes directly. */
+    struct setting written;
+    struct wave_list *lists; /* the wave lists prescribed for the values, without duplicates */
     /* Guards with "rollout": true, kept for error messages and to enforce their minimum
      * requirements. `minimum` is any such guard. `unplanned` is one that covers a value for which
      * no guard prescribes a plan. */
@@ -137,8 +140,8 @@ static bool is_stricter(size_t field, const struct jdoc *a, const struct jdoc *b
 
 /* ---- waves ---- */
 
-/* True if wave `a` is certainly no larger than wave `b`. For flags, a wave given as a number of
- * clients counts as 1%. */
+/* True if wave `a` is certainly no larger than wave `b`. In a rollout of flags, a wave of one
+ * client counts as 1%. */
 static bool is_within(const struct jdoc *a, const struct jdoc *b, bool flags)
 {
     if (!b->n || is_equal(a, b))
@@ -186,10 +189,11 @@ static bool selects_by_label(const struct jdoc *waves)
     return false;
 }
 
-/* True if a rollout with the waves `a` also satisfies a guard that requires the waves `b`. Waves
- * that select clients by label cannot be compared by size, so such lists must be equal, unless `b`
- * allows all clients at once. If none of the guarded value's clients had the label, they would all
- * change together in the last wave. */
+/* True if a rollout with the waves `a` also satisfies a guard that requires the waves `b`.
+ *
+ * Waves that select clients by label cannot be compared by size: if none of the guarded value's
+ * clients had the label, all of them would change together in the last wave. So lists with such
+ * waves must be equal, unless `b` allows all clients at once. */
 static bool can_replace(const struct jdoc *a, struct setting b)
 {
     return is_equal(a, b.json) || (b.json && covers_all(b.json->items)) ||
@@ -289,7 +293,8 @@ static bool is_subset(const struct jdoc *a, const struct jdoc *b)
     return found;
 }
 
-/* The order of labels and of reporters does not matter. */
+/* True if two values of a rollout setting are equal. Arrays, such as the labels and the reporters,
+ * are compared regardless of order. */
 static bool is_same_setting(const struct jdoc *a, const struct jdoc *b)
 {
     return is_equal(a, b) ||
@@ -312,9 +317,9 @@ static const char *merge_setting(struct merged_plan *all, size_t field, struct s
     return NULL;
 }
 
-/* Adds one guard's list of rollout waves to `all`, and makes it the chosen list if it also
- * satisfies the current choice. Conflicts are not reported here but by check_waves at the end,
- * because a later list may satisfy two lists that conflict with each other. */
+/* Records one guard's list of rollout waves in `all`. It replaces the list chosen so far
+ * (all->waves) if it is at least as strict. Conflicts are reported only at the end, by check_waves,
+ * because two lists that conflict with each other may both be satisfied by a later list. */
 static void merge_waves(struct merged_plan *all, struct setting waves)
 {
     for (const struct wave_list *x = all->lists; x; x = x->next)
@@ -349,10 +354,10 @@ static void list_environment(struct merged_plan *all, const struct impact_value 
 /* Merges the rollout plans of the guards that cover `v` into `all`. Returns an error message, or
  * NULL.
  *
- * If a guard whose name matches `v` has a plan, all the plans are merged as one nested series, in
- * which inner plans can only tighten the outermost. Otherwise the guards may belong to unrelated
- * applications, so two plans count as nested only if one guard's name is a prefix of the
- * other's. */
+ * A guard covers `v` either directly, because its name matches, or indirectly (see guard_covers).
+ * If a direct guard has a plan, all plans are treated as nested, so the inner ones can only tighten
+ * the outermost. If only indirect guards have plans, they may belong to unrelated applications. Two
+ * plans then count as nested only if one guard's name is a prefix of the other's. */
 static const char *merge_value(struct merged_plan *all, const struct impact_value *v)
 {
     struct value_guards found = find_guards(all, v);
@@ -391,10 +396,10 @@ bool guard_wave_has_limited_exposure(const struct rollout_wave *w)
            (w->where || w->each.len || w->share <= ROLLOUT_SHARE_SCALE / 2);
 }
 
-/* Handles a rollout in which one value's guard prescribes a plan, while another's says only
- * "rollout": true. The user cannot choose settings once any plan is prescribed, so the default
- * settings are merged in on behalf of the second value. The bake time is skipped, because it has
- * its own minimum. */
+/* Handles a rollout of several values in which one value's guard prescribes a plan, while another
+ * value's guard has only "rollout": true. Once any plan is prescribed, the user cannot choose the
+ * settings, so the second value is treated as if its guard prescribed the default settings. The
+ * default bake time is not merged, because apply_minimum enforces a separate minimum for it. */
 static const char *merge_unplanned(struct merged_plan *all)
 {
     const char *why = NULL;
@@ -406,8 +411,8 @@ static const char *merge_unplanned(struct merged_plan *all)
     return why;
 }
 
-/* Tightens a prescribed plan to the minimum that "rollout": true requires. Returns an error message
- * if the plan's waves make that impossible. */
+/* Tightens a guard's rollout plan so that it also meets the minimum requirements of a guard with
+ * "rollout": true. Returns an error message if the plan's waves make that impossible. */
 static const char *apply_minimum(const struct merged_plan *all, struct rollout_plan *p)
 {
     size_t first = 0;
@@ -415,9 +420,9 @@ static const char *apply_minimum(const struct merged_plan *all, struct rollout_p
         p->bake_s = GUARD_BAKE_MIN_S;
     if (p->n_waves && rollout_wave_covers_all(p->waves))
         p->n_waves = 0; /* the default waves satisfy both guards */
-    /* Find the first wave that does not select clients by label. If an affected value has no
-     * prescribed plan of its own, its clients may lack those labels, so that wave may be the first
-     * to reach them. */
+    /* Find the first wave that can reach any client, because it does not select clients by label.
+     * This matters if an affected value has no rollout plan prescribed by a guard: that value's
+     * clients may lack the labels that the earlier waves select. */
     while (all->unplanned.value && first < p->n_waves && p->waves[first].where)
         first++;
     if (!p->n_waves || (first < p->n_waves && guard_wave_has_limited_exposure(&p->waves[first])))

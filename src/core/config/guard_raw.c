@@ -140,8 +140,8 @@ static struct kv_txn flatten(struct raw_write *w)
         else if (span_starts(key, keys_prefix(KEYS_ENV)) ||
                  span_starts(key, keys_prefix(KEYS_FLAGSET)))
             w->over = true;
-        /* The key is written twice. Keep the put, because a deletion would count as no change if
-         * the key does not exist yet. */
+        /* If any other key is written twice, prefer a put to a deletion. The deletion would count
+         * as no change if the key does not exist yet, and so would hide the put. */
         else if (!c->items[i].deletes)
             (void)change_append_kv_ops(c, &c->items[i], w->arena, &ops[n - 1]);
     }
@@ -202,7 +202,7 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *worl
     }
     if (verdict != GUARD_RAW_REFUSED)
         impact_for_each_rollout_dependent(&m, on_staged_reader, &verdict);
-    /* The write is too complex to analyze, so allow it only if the caller may override all guards.
+    /* If the write is too complex to analyze, allow it only if the caller may override all guards.
      * This decision does not depend on stored values, so it needs no compares. */
     if (w.over || m.over)
         return may_override(world, keys_prefix(KEYS_OVERRIDE), keys_prefix_end(KEYS_OVERRIDE))

@@ -6,7 +6,7 @@
 enum {
     DEPENDENTS_LISTED_MAX = 100,  /* most dependent values listed per environment */
     INHERITED_LISTED_MAX = 100,   /* most inherited values listed per environment */
-    INHERITED_BYTES_MAX = 1 << 20 /* no further values are added to a report of this size */
+    INHERITED_BYTES_MAX = 1 << 20 /* once a report reaches this size, no more values are listed */
 };
 
 struct reached_guard {

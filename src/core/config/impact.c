@@ -151,7 +151,8 @@ bool impact_resolve_config(struct impact *m, enum impact_side side, struct span 
     struct resolving r = {
         .world = &anybody, .kv = m->kv, .arena = arena, .txn = txn_of(m, side), .seen = m->seen
     };
-    /* resolve() counts the JSON of referenced configs, but not that of the config itself. */
+    /* Charge the work budget for parsing this config's own JSON. resolve() counts only the JSON of
+     * the configs that it refers to. */
     if (value->type == KV_JSON && resolve_has_references(value->value))
         impact_charge_work_budget(m, value->value.len);
     enum err e = resolve(&r, source, environment, value->value, value->type, &value->value);
@@ -272,7 +273,8 @@ static bool comes_from(const struct impact_value *v, struct span key)
 struct follower {
     struct impact *m;
     struct impact_value *target;
-    /* True while following references that name the target's environment explicitly. */
+    /* True while following references that explicitly name the environment of the referenced
+     * value. */
     bool exactly;
 };
 
@@ -293,8 +295,9 @@ static void visit_dependent(const struct follower *f, enum link_kind kind,
     v->dependent = true;
     *d = (struct impact_dependency){ f->target, v->dependencies };
     v->dependencies = d;
-    /* Mark the referring value as changed even if its resolved form looks the same, because this
-     * analysis does not resolve secrets or running rollouts. */
+    /* Mark the referring value as changed even if it resolves to the same result here. Clients may
+     * still see a difference, because this analysis does not resolve secrets or apply running
+     * rollouts. */
     raise_change(f->m, v, f->target->change, f->target->cause);
 }
 
@@ -337,9 +340,9 @@ static bool on_referrer(void *context, struct span key)
     return !m->over;
 }
 
-/* Visits the values that refer to `v`. The reference index reflects the state before the
- * transaction. That is enough, because a value with new references is written or newly inherited,
- * and so was already visited. */
+/* Visits the values that refer to `v`. The reference index shows the state before the transaction,
+ * so it lacks new references. Nothing is missed: a value gains a reference only by being written or
+ * newly inherited, and such values have already been visited. */
 static void follow(struct impact *m, struct impact_value *v)
 {
     const struct links *links = m->world->links;
@@ -448,8 +451,9 @@ static void visit_written(struct impact *m, struct impact_value *v, struct span 
         return;
     if (m->ignore_values)
         raise_change(m, v, IMPACT_CHANGED, key);
-    /* Guards exempt a write that only switches a flag off, or that leaves this value unchanged. A
-     * concurrent write could make that untrue, so the two must conflict (fence.c). */
+    /* Guards exempt a write that only switches a flag off, or that leaves this value unchanged.
+     * Whether it does so depends on stored values that another write may change meanwhile, so this
+     * write must conflict with concurrent writes (fence.c). */
     if (v->change == IMPACT_KILL || (!v->change && (!direct || v->kind == LINK_FLAG)))
         m->structural = true;
 }
@@ -588,7 +592,8 @@ struct impact *impact_compute_for_change_set(const struct change_set *c, const s
     return m;
 }
 
-/* True if `key` is an environment record whose new parent changes which key provides `v`. */
+/* True if `key` is an environment's record, and giving that environment its new parent makes `v`
+ * come from a different store key. */
 static bool changes_source(struct span key, const struct impact_value *v)
 {
     struct span records = keys_prefix(KEYS_ENV);

@@ -43,8 +43,9 @@ struct impact_environment {
     bool read; /* a config or flag was looked up in this environment */
     const struct shared_rules *rules[2];
     const struct fval *rule_values[2];
-    /* If set, this struct is that environment as Spring clients see it (impact_spring.c). Always
-     * NULL in the results. */
+    /* If set, this struct is not a real environment. It is the view that Spring clients have of the
+     * environment that this field points to (impact_spring.c). Always NULL in the results of the
+     * analysis. */
     struct impact_environment *spring_view_of;
     /* True once the environment's view for Spring clients was created or found unnecessary. */
     bool spring_checked;
@@ -71,13 +72,14 @@ struct impact_value {
     struct span cause; /* a key written by the transaction that affects this value */
     /* The changed values that this value referred to before the transaction. */
     const struct impact_dependency *dependencies;
-    /* The changed values that are referenced by a config which this value overrides. They matter
-     * because Spring clients also receive overridden configs. */
+    /* Changed values that this value depends on indirectly: it overrides an ancestor's config, and
+     * that config refers to them. They matter because Spring clients also receive overridden
+     * configs. */
     const struct impact_dependency *hidden_dependencies;
     enum impact_change change;
     bool direct;    /* the transaction writes this key in this environment */
     bool dependent; /* affected through a reference, a prerequisite or a shared rule */
-    bool lost;      /* true if the change counts as a deletion of this value */
+    bool lost;      /* counts as a deletion for a guard's deleted_percent_max */
     /* True if the value changes only for Spring clients. `source` and `stored` then describe what
      * those clients get. */
     bool spring;
@@ -138,7 +140,8 @@ bool impact_is_tracked_key(struct span key);
  * results, and zeroes the rest.
  */
 void impact_compute(struct impact *m, size_t from, size_t to);
-/* Parses a config's value and charges for that. Returns NULL if it cannot be parsed. */
+/* Parses a config's value, and charges the parsing to the work budget. Returns NULL if the value
+ * cannot be parsed. */
 struct jdoc *impact_parse_value(struct impact *m, struct found value, struct arena *arena);
 /* Adds to the work done, and sets m->over if the total exceeds IMPACT_WORK_MAX. */
 void impact_charge_work_budget(struct impact *m, size_t work);
@@ -159,7 +162,8 @@ bool impact_resolve_config(struct impact *m, enum impact_side side, struct span 
 /* Returns the store key of a config or flag, or that of the environment's shared rules. */
 struct span impact_build_store_key(enum link_kind kind, struct span environment, struct span name,
                                    struct arena *arena);
-/* Returns the "$evaluators" that the environment itself defines, or NULL. */
+/* Returns the shared rules ("$evaluators") that the environment defines itself, without inherited
+ * ones, or NULL. */
 const struct fval *impact_get_env_shared_rules(struct impact *m, struct impact_environment *e,
                                                enum impact_side side);
 /* Finds a shared rule that the environment itself defines. */
@@ -189,21 +193,22 @@ void impact_merge_spring_client_changes(struct impact *m);
  * properties for a whole application. A Spring client gets it from every ancestor environment, not
  * only the nearest, with the references resolved in the client's environment. */
 bool impact_is_spring_app_root_key(struct span name);
-/* Resolves a config's references as for a Spring client. Unlike in impact_resolve_config, an
- * environment without a record falls back to the configs of "default". */
+/* Resolves a config's references as for a Spring client. This differs from impact_resolve_config
+ * for an environment without a record: here it falls back to the configs of "default". */
 bool impact_resolve_for_spring(struct impact *m, enum impact_side side, struct span source,
                                const struct impact_environment *reader, struct found *value,
                                struct arena *arena);
-/* If the write removes a property from `v`, Spring clients fall back to that property in a config
- * that `v` overrides. Stores the environments that can hold such a config in `out`, and returns
- * their number. */
+/* Finds the environments that Spring clients fall back to if the write removes a property from `v`.
+ * They then get the property from a config that `v` overrides. Stores the environments that can
+ * hold such a config in `out`, and returns their number. */
 size_t impact_find_spring_fallback_envs(struct impact *m, const struct impact_value *v,
                                         struct arena *arena,
                                         struct span out[ENVIRONMENT_LEVELS_MAX]);
 
 /* ---- staged.c ---- */
 
-/* A config as the clients of some rollouts resolve it, before and after a write. */
+/* A config's resolved value before and after a write, as seen by clients that get the staged values
+ * of running rollouts. */
 struct staged_config {
     const struct impact_value *value; /* identifies the config by its name and environment */
     const struct rollout *rollout;    /* a running rollout whose new values these clients get */
@@ -215,12 +220,15 @@ struct staged_config {
 };
 typedef void staged_config_callback(void *context, const struct staged_config *x);
 /* Calls `visit` for each config that may depend both on a key that is being written and on a key
- * that is being rolled out. `write` is the write's normal impact, and records the work done and the
- * keys read. `all` is the same impact computed with the fields `ignore_values` and `rollouts`
- * set. */
+ * that is being rolled out.
+ *
+ * `write` and `all` are two impact analyses of the same write. `write` is the normal one, and this
+ * function records its work and the keys that it reads there. `all` must have been computed with
+ * `ignore_values` and `rollouts` set. */
 void impact_for_each_rollout_config(struct impact *write, struct impact *all,
                                     staged_config_callback *visit, void *context);
-/* Returns a rollout with a flag that would lose a shared rule or stop compiling, or NULL. */
+/* Returns a running rollout that the write would break, because one of the rollout's flags would
+ * lose a shared rule or no longer compile. Returns NULL if there is none. */
 const struct rollout *impact_find_rollout_with_broken_flag(struct impact *all,
                                                            struct arena *scratch);
 
@@ -264,10 +272,10 @@ bool guard_walk_next(struct guard_walk *w);
 bool guard_covers(struct impact *m, const struct guard *g, struct span name,
                   const struct impact_value *v, struct arena *scratch);
 
-/* True if the write must be refused because it changes the ancestors of a guarded environment.
- * Clients need permissions on all ancestors, so such a write could lock them out. The write is
- * allowed if the caller administers the environment, or if it also changes a guarded value and will
- * therefore be reviewed. Resets `scratch`. */
+/* True if the write must be refused because it changes the ancestors of a guarded environment. A
+ * client needs permissions on all ancestors of its environment, so such a write could lock clients
+ * out. The write is allowed if the caller administers the environment, or if the write also changes
+ * a guarded value and will therefore be reviewed. Resets `scratch`. */
 bool guard_forbids_new_ancestors(struct impact *m, struct arena *scratch, struct arena *arena,
                                  struct config_fault *out);
 
@@ -297,8 +305,8 @@ bool guard_deletion_limit_exceeded(const struct guard_counts *all, size_t i, str
 
 /* ---- draft_permissions.c ---- */
 
-/* Changing an environment's parent or shared rules needs the admin permission on that environment.
- * Returns an error message if the caller lacks it for one of `keys`. Returns NULL otherwise, or if
+/* Returns an error message if one of `keys` changes an environment's parent or shared rules, and
+ * the caller lacks the admin permission on that environment. Returns NULL otherwise, and also if
  * the caller cannot read the change set `c`. */
 const char *draft_admin_permission_error(const struct change_set *c, const struct change_set *keys,
                                          const char *action, struct arena *arena);
@@ -306,13 +314,13 @@ const char *draft_admin_permission_error(const struct change_set *c, const struc
 /* ---- draft_dependencies.c ---- */
 
 /* Returns a hash of the values that guarded configs and flags would start to depend on after the
- * changes, for example the target of a new reference. An approval stores this hash, and stops
- * counting if it changes. Returns an empty span if a limit was exceeded. */
+ * changes, for example the target of a new reference. An approval stores this hash, and is valid
+ * only while the hash stays the same. Returns an empty span if a limit was exceeded. */
 struct span draft_dependencies_digest(const struct change_set *c, const struct kv *kv,
                                       struct arena *arena);
 /* Writes a JSON array of the environments that the changes affect, to be stored with an approval.
- * The last item is an object that identifies the affected values. If a limit is exceeded the array
- * is incomplete, which at worst makes the approval outdated. */
+ * The last item is an object that identifies the affected values. If a limit is exceeded, the array
+ * is incomplete. That is safe: at worst the approval is later treated as outdated. */
 void draft_write_affected_environments(struct jsonw *w, const struct change_set *c,
                                        const struct kv *kv, struct arena *arena);
 /* True if the stored JSON value is an array that contains the name. `list` may be NULL. */
@@ -325,8 +333,8 @@ bool draft_mark_outdated_approvals(const struct change_set *c, const struct kv *
 /* For each value that needs approvals, adds to m->seen the keys that the value will depend on after
  * the transaction. */
 void impact_collect_dependency_keys(struct impact *m);
-/* Receives a value `v` from `staged`, the analysis of what the rollout `r` affects. `v` and
- * `staged` are valid only during the call. */
+/* A callback that receives one value `v` which the rollout `r` affects. `staged` is the impact
+ * analysis of that rollout. `v` and `staged` are valid only during the call. */
 typedef void staged_reader_callback(void *context, const struct rollout *r, struct impact *staged,
                                     const struct impact_value *v);
 /* Calls `visit` for each guarded value that the write changes only for the clients of a running
@@ -356,8 +364,8 @@ struct span guard_find_leased_dependency(const struct config_callbacks *world, c
 
 /* ---- impact_reads.c ---- */
 
-/* True if the transaction makes the value depend on a key with a lease. The impact must have
- * ignore_values, because a value can gain such a dependency and stay the same. */
+/* True if the transaction makes `v` depend on a key with a lease. `m` must have been computed with
+ * `ignore_values` set, because a value can gain such a dependency without its content changing. */
 bool impact_adds_leased_dependency(struct impact *m, const struct impact_value *v,
                                    struct arena *arena);
 /* Checks whether the transaction makes `v` depend on a key that is being rolled out, for example by
@@ -367,12 +375,12 @@ const struct rollout *impact_find_new_dependency_in_rollout(struct impact *m,
                                                             const struct impact_value *v,
                                                             struct arena *arena);
 /* Returns a running rollout that conflicts with the write over the value `v`, or NULL. There are
- * two cases. The write may cut `v` off from a key that is being rolled out, for example by adding
- * an override with the old value. Or the rollout may add such an override, which hides the write
- * from its clients. Switching a flag off is never a conflict.
+ * two kinds of conflict. The write can hide the rollout's change from `v`, for example by adding an
+ * override with the old value. Or the rollout can add such an override, and so hide the write from
+ * the rollout's clients. Switching a flag off is never a conflict.
  *
- * `write` is the write's normal impact. `all`, which contains `v`, is the same impact computed with
- * the fields `ignore_values` and `rollouts` set. */
+ * `write` and `all` are two impact analyses of the same write. `write` is the normal one. `all`,
+ * which contains `v`, was computed with `ignore_values` and `rollouts` set. */
 const struct rollout *impact_find_conflicting_rollout(struct impact *write, struct impact *all,
                                                       const struct impact_value *v,
                                                       struct arena *arena);

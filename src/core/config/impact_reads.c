@@ -42,8 +42,9 @@ static void read_flag(struct search *s, struct span name, struct read_set *names
     }
 }
 
-/* Reads a config that Spring clients get outside normal inheritance, because it is overridden or
- * its environment is not an ancestor. */
+/* Records the config `key`, and the keys that it refers to, in s->read. Only Spring clients get
+ * this config: normal inheritance skips it, because it is overridden or is not in an ancestor
+ * environment. */
 static void read_spring_source(struct search *s, struct span key, struct arena *arena)
 {
     struct found value;
@@ -82,8 +83,8 @@ static void read_config(struct search *s, const struct impact_value *v, struct a
         read_spring_source(s, config_build_store_key(arena, uncovered[i], v->name), arena);
 }
 
-/* Returns the keys that decide the value, including missing ones that would override it. The keys
- * that the transaction writes are left out. */
+/* Returns the store keys on which `v` depends, including keys that do not exist but would override
+ * it if they were created. Keys that the transaction writes are left out. */
 static struct read_set keys_of(struct impact *m, const struct impact_value *v,
                                enum impact_side side, struct arena *arena)
 {
@@ -145,8 +146,8 @@ const struct rollout *impact_find_new_dependency_in_rollout(struct impact *m,
     return NULL;
 }
 
-/* Returns a rollout that changes a key on which `v` depends before the write but not after it, or
- * NULL. */
+/* Returns a running rollout that changes a dependency which the write removes from `v`, or NULL if
+ * there is none. */
 static const struct rollout *find_dropped_rollout(struct impact *m, const struct impact_value *v,
                                                   struct arena *arena)
 {
@@ -181,9 +182,9 @@ static bool changes_stored_value(struct impact *write, const struct impact_value
     return false;
 }
 
-/* A rollout is creating the override `key` with the value `copy`. Returns true if the environment
- * inherits that same value today, and the write changes or removes it. The rollout's clients would
- * then keep the old value. */
+/* Returns true if the write changes or removes an inherited value that a rollout has copied. The
+ * rollout is creating the override `key`, and its value `copy` equals what the environment inherits
+ * now. The rollout's clients would then keep the old value despite the write. */
 static bool replaces_copied_value(struct impact *write, struct span key, struct span copy)
 {
     struct span owner, name;
@@ -212,8 +213,8 @@ static const struct rollout *find_pinning_rollout(struct impact *write, struct i
     if (v->kind != LINK_CONFIG)
         return NULL; /* only configs matter, because a rollout cannot create a flag override */
     struct read_set after = keys_of(all, v, IMPACT_AFTER, arena);
-    /* Ignore a rollout that writes `v` itself, because the guards of `v` were enforced when it
-     * started. */
+    /* Ignore a rollout that writes `v` itself, because the guards of `v` were enforced when that
+     * rollout started. */
     struct span own = impact_value_key(v, arena);
     for (size_t i = 0; i < after.n; i++) {
         struct span key = after.items[i].key;

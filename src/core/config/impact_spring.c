@@ -66,7 +66,8 @@ void impact_add_spring_client_envs(struct impact *m)
         add_views_of(m, m->new_guard);
 }
 
-/* Spring serves only keys of the form APPLICATION/PROPERTY. */
+/* True if Spring clients can receive `v`: it is a config with a name of the form
+ * APPLICATION/PROPERTY. */
 static bool is_property(const struct impact_value *v)
 {
     return v->kind == LINK_CONFIG && v->name.len && memchr(v->name.data, '/', v->name.len);
@@ -94,7 +95,7 @@ bool impact_resolve_for_spring(struct impact *m, enum impact_side side, struct s
         r.levels = 2;
     }
     if (value->type == KV_JSON && resolve_has_references(value->value))
-        impact_charge_work_budget(m, value->value.len); /* as in impact_resolve_config */
+        impact_charge_work_budget(m, value->value.len); /* resolve() does not count this JSON */
     enum err e = resolve(&r, source, chain[0], value->value, value->type, &value->value);
     impact_charge_work_budget(m, resolve_reset_limits(&r));
     return e == ERR_OK;
@@ -134,8 +135,8 @@ static bool has_reference(const struct jdoc *a)
  * be an object with fields. An empty object or list is one property, like a scalar. */
 static bool hides(const struct jdoc *override, const struct jdoc *a)
 {
-    /* Even an empty object does not hide a reference, which may resolve to an object with
-     * fields. */
+    /* An object replaces `a` only if the object is empty and `a` has no reference. A reference may
+     * resolve to an object with fields, which Spring would keep. */
     if (jdoc_is(override, JDOC_OBJECT))
         return !override->n && !has_reference(a);
     return override && (override->type != JDOC_ARRAY || !override->n || a->type == JDOC_ARRAY);
@@ -189,7 +190,8 @@ static const struct jdoc *parse_value(struct impact *m, struct found value, stru
     return tree;
 }
 
-/* Returns NULL if the value is missing. */
+/* Reads and parses `v` as it is before or after the transaction. Returns NULL if the value does not
+ * exist then. */
 static const struct jdoc *parse(struct impact *m, const struct impact_value *v,
                                 enum impact_side side, const struct impact_environment *reader)
 {
@@ -269,8 +271,9 @@ static void check_override(struct impact *m, const struct impact_environment *e,
 static void visit_overrides(struct impact *m, const struct impact_value *hidden)
 {
     if (!hidden->direct && !span_equal(hidden->environment->name, BASE))
-        /* Outside "default", handle only configs that the transaction writes. visit_overridden
-         * handles those that change through a reference or a new ancestor. */
+        /* Skip a config that the transaction does not write, unless it is in the environment
+         * "default". Such a config changes through a reference or a new ancestor, and
+         * visit_overridden handles it. */
         return;
     for (struct impact_environment *e = m->environments; e && !m->over; e = e->next) {
         if (!has_ancestor(e, IMPACT_AFTER, hidden->environment))
@@ -295,9 +298,10 @@ static bool exposes_reference(const struct jdoc *a, const struct jdoc *override,
     return has_reference(a) && memmem(a->text.data, a->text.len, name.data, name.len);
 }
 
-/* Handles `hidden`, a JSON object in an ancestor environment that the config `own` overrides.
- * Spring clients still get its other fields, with references resolved in their own environment.
- * Marks `own` as changed if such a field refers to a value that the transaction changes. */
+/* Handles `hidden`, a JSON object in an ancestor environment, which the config `own` overrides.
+ * Spring clients still get the fields of `hidden` that `own` lacks, with references resolved in the
+ * client's environment. Marks `own` as changed if such a field refers to a value that the
+ * transaction changes. */
 static void visit_hidden_referrer(struct impact *m, const struct impact_value *v,
                                   struct impact_value *own, struct impact_value hidden)
 {
@@ -308,9 +312,9 @@ static void visit_hidden_referrer(struct impact *m, const struct impact_value *v
     const struct impact_dependency *d = v->hidden_dependencies;
     for (; d && !m->over && !exposes_reference(object, override, d->value->name); d = d->next)
         impact_charge_work_budget(m, hidden.stored[IMPACT_AFTER].value.len);
-    /* If `d` is NULL, the override seems to hide every field that refers to a changed value. Check
-     * the resolved values too: a reference may resolve to an object, whose fields Spring merges
-     * with the override. */
+    /* If `d` is NULL, the override appears to replace every field that refers to a changed value.
+     * Confirm that on the resolved values: a reference may resolve to an object, and Spring merges
+     * an object's fields with the override instead of replacing them. */
     if (!d && (m->ignore_values || !shows_through(m, &hidden, own, v->environment)))
         return;
     hidden.dependencies = d ? d : v->hidden_dependencies;
@@ -328,9 +332,9 @@ static void load_own_value(struct impact *m, struct impact_value *v, enum impact
         v->source[side] = arena_copy(m->arena, key);
 }
 
-/* True if the transaction adds, removes or moves the ancestor environment e->chain[side][i]. Of
- * `side` and `other`, one is the state before the transaction and one the state after it. An
- * ancestor has moved if, in the other state, it overtakes an ancestor that was nearer to `e`. */
+/* True if the transaction adds, removes or moves the ancestor environment e->chain[side][i]. `side`
+ * and `other` are IMPACT_BEFORE and IMPACT_AFTER, in either order. The ancestor counts as moved if
+ * another ancestor comes before it in e->chain[side], but after it in e->chain[other]. */
 static bool ancestor_moves(const struct impact_environment *e, enum impact_side side,
                            enum impact_side other, size_t i)
 {
@@ -344,11 +348,12 @@ static bool ancestor_moves(const struct impact_environment *e, enum impact_side 
     return !found;
 }
 
-/* Checks whether Spring clients see a change in a config that `v` overrides, although `v` itself is
- * unchanged. They can, because Spring merges a config with the ones that it overrides. There are
- * two causes: the transaction adds, removes or moves the ancestor environment that holds the
- * overridden config, or it changes a value that this config refers to. `side` selects the ancestors
- * before or after the transaction. */
+/* Checks whether Spring clients see a change although `v` itself is unchanged. That is possible
+ * because Spring merges `v` with the ancestors' configs that `v` overrides.
+ *
+ * The transaction can affect such an overridden config in two ways. It can add, remove or move the
+ * ancestor environment that holds the config, or it can change a value that the config refers to.
+ * `side` selects the ancestors before or after the transaction. */
 static void visit_overridden(struct impact *m, const struct impact_value *v, enum impact_side side)
 {
     const struct impact_environment *e = v->environment;
@@ -461,7 +466,7 @@ void impact_merge_spring_client_changes(struct impact *m)
             visit_overrides(m, v);
     }
     remove_views(m);
-    /* Clear the cache, which records the guards already visited. The caller's own iteration would
-     * otherwise see the guards visited here as duplicates. */
+    /* Clear the cache of visited guards. Otherwise the caller, when it iterates over the guards,
+     * would mistake the ones visited here for duplicates. */
     m->guard_cache = NULL;
 }

@@ -12,8 +12,8 @@ struct importer {
     struct buf name;
 };
 
-/* Exports write binary values as {"$bytes": "base64"}. Returns the string, or NULL for other
- * values. */
+/* Returns the base64 string if `v` is {"$bytes": "..."}, the form in which exports write binary
+ * values. Returns NULL for any other value. */
 static const struct jdoc *bytes_in(const struct import *m, const struct jdoc *v)
 {
     if (m->no_bytes)
@@ -94,8 +94,8 @@ static struct span pointer_of(const struct importer *i, const struct jdoc *v)
 }
 
 /* Replaces "${" with "$${" in an imported binary value. If the value is valid UTF-8, the server
- * would otherwise resolve that text as a reference. The file parser escapes strings itself, but saw
- * this value only as base64. */
+ * would otherwise resolve that text as a reference. The file parser does this escaping for strings,
+ * but could not do it for this value, which was still in base64. */
 static struct span escape_references(struct span bytes, struct arena *arena)
 {
     struct buf b;
@@ -119,7 +119,8 @@ static void import_value(struct importer *i, const struct jdoc *v)
     const struct jdoc *value = is_wrapped(i->m, v) ? &v->items[0] : v;
     struct change *x = change_set_add_item(c, i->arena);
     const char *at, *detail = config_key_validation_error(buf_all(&i->name));
-    /* An overlong name is truncated, because every value nested under it would hold a copy. */
+    /* Truncate a name that is too long, which is reported as an error below. This limits memory
+     * use, because every value nested under that name gets its own copy of it. */
     struct span name =
         span_of(i->name.data, i->name.len > CONFIG_KEY_MAX ? CONFIG_KEY_MAX : i->name.len);
     x->pointer = pointer_of(i, v);

@@ -137,7 +137,8 @@ TEST(links_let_a_new_parent_skip_permissions_of_unrelated_environments)
     fixture_close(&f);
 }
 
-/* Tries every parent for every environment of a chain that has the greatest depth. */
+/* Builds an inheritance chain of maximum depth, and tries every parent for every environment. The
+ * checks must give the same result with and without the index. */
 TEST(links_give_environment_checks_the_result_of_a_full_scan)
 {
     struct fixture f;

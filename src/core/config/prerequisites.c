@@ -1,8 +1,10 @@
-/* Checks that a flag's writer may read the prerequisites and shared rules that the write adds,
- * because evaluating the flag reveals their results. They are looked up by name in the environment
- * that evaluates the flag, so their definitions in all ancestors and descendants must be readable.
- * That includes overridden definitions, because an override can be deleted or expire with its
- * lease. */
+/* Checks that whoever writes a flag may read the prerequisites and shared rules that the write
+ * adds, because evaluating the flag reveals their results.
+ *
+ * These dependencies are looked up by name in whichever environment evaluates the flag. The writer
+ * must therefore be able to read their definitions in all ancestors and descendants of the written
+ * environment. That includes overridden definitions, because an override can be deleted or expire
+ * with its lease. */
 #include "core/config/prerequisites.h"
 #include "base/check.h"
 #include "base/format.h"
@@ -15,8 +17,8 @@ struct level {
     struct span chain[2][ENVIRONMENT_LEVELS_MAX]; /* indexed by enum impact_side */
     size_t n_chain[2];
     bool flags_readable, rules_readable;
-    /* True if the write changes an environment's parent, and thereby relates this environment by
-     * inheritance to one whose flags the caller cannot read. */
+    /* True if the write's change of a parent makes this environment an ancestor or descendant of
+     * one whose flags the caller cannot read. */
     bool linked;
     struct fval rules;
     const struct shared_rules *index; /* NULL until the rules are parsed */
@@ -30,13 +32,16 @@ struct prerequisite_check {
     const struct kv_txn *txn;
     struct arena *arena, scratch;
     struct level *levels; /* the environments seen so far */
-    struct level *scope;  /* the environments in which names are looked up */
-    bool all_loaded;      /* `levels` has every declared environment */
+    /* The environments in which prerequisites and shared rules are looked up. */
+    struct level *scope;
+    bool all_loaded; /* `levels` has every declared environment */
     uint64_t scopes;
     size_t work;
-    /* True if a change of parent connects an environment whose flags the caller cannot read. */
+    /* True if the write's change of a parent creates inheritance to or from an environment whose
+     * flags the caller cannot read. */
     bool links_unreadable;
-    const char *denied_kind; /* NULL if the limit on work caused the refusal */
+    /* The kind of the unreadable dependency; NULL if the work budget ran out. */
+    const char *denied_kind;
     struct span denied_name, denied_in;
 };
 
@@ -60,7 +65,8 @@ static bool may_read(const struct prerequisite_check *c, struct span key, struct
     return c->world->permits(c->world->context, &r) == ERR_OK;
 }
 
-/* Returns an empty value of the type if the JSON has no such field. */
+/* Returns the named field of a JSON object, or an empty value of the given type if there is no such
+ * field. */
 static struct fval field_of(struct span json, struct span name, uint8_t type, struct arena *arena)
 {
     struct fval all;
@@ -144,8 +150,9 @@ static bool is_new_ancestor(const struct level *l, const struct level *own)
     return has_in_chain(own, IMPACT_AFTER, l) && !has_in_chain(own, IMPACT_BEFORE, l);
 }
 
-/* Selects the environments in which names are looked up. Returns false if the caller can read the
- * flags of all of them, so that no check is needed. */
+/* Sets c->scope to the environments in which prerequisite flags and shared rules are looked up.
+ * Returns false if the caller can read the flags of all those environments, so that no permission
+ * check is needed. */
 static bool set_scope(struct prerequisite_check *c, relation *includes, const struct level *own)
 {
     bool restricted = false;
@@ -277,9 +284,9 @@ static bool prerequisite_is_denied(struct prerequisite_check *c, struct span nam
     return false;
 }
 
-/* True if the new flag definition adds a dependency that the caller may not read. Existing
- * dependencies are allowed, so that the flag's owner can still edit it and switch it off. Existing
- * prerequisites must keep their order. */
+/* True if the new flag definition adds a dependency that the caller may not read. Unreadable
+ * dependencies that the flag already has are allowed, so that its owner can still edit it and
+ * switch it off. Reordering unreadable prerequisites is refused. */
 static bool flag_is_denied(struct prerequisite_check *c, struct span text, struct span old_text,
                            const struct level *own)
 {
@@ -318,9 +325,11 @@ static struct span staged_definition(struct prerequisite_check *c, struct span k
 }
 
 /* True if `text`, the new definition of the flag `name`, adds a prerequisite or shared rule that
- * the caller may not read. If the caller can read the stored definition, only dependencies that it
- * lacks count as added. During a rollout, the write is also allowed if it adds no unreadable
- * dependency to the definition being rolled out. */
+ * the caller may not read.
+ *
+ * If the caller cannot read the stored definition, every dependency counts as added. Otherwise
+ * `text` is compared with the stored definition, and during a rollout also with the staged one. The
+ * write is allowed if either comparison finds no new unreadable dependency. */
 static bool flag_write_is_denied(struct prerequisite_check *c, const struct level *own,
                                  struct span name, struct span text)
 {
@@ -358,7 +367,9 @@ static bool source_is_denied(struct prerequisite_check *c, const struct level *l
                              : flag_is_denied(c, text, SPAN_NONE, NULL);
 }
 
-/* Checks the environment's stored, staged and newly written flags and shared rules. */
+/* True if a flag or shared rule of the environment `l` has a dependency that the caller may not
+ * read. Checks the stored definitions, those staged by rollouts, and those that the transaction
+ * writes. */
 static bool level_is_denied(struct prerequisite_check *c, const struct level *l)
 {
     struct kv_range all = { .key = flagset_key(&c->scratch, l->name, SPAN_NONE) };
@@ -470,9 +481,10 @@ size_t prerequisite_build_compares(const struct prerequisite_check *c, struct kv
         struct span prefix = flagset_key(arena, l->name, SPAN_NONE);
         out[n++] = fence_build_range_unchanged_compare(c->kv, prefix, kv_prefix_end(prefix, arena));
     }
-    /* out[0] covers all flags and shared rules. The relevant flags now have their own compares, so
-     * move its start past the last flag. The start must stay inside the flag prefix, because
-     * is_fence_compare then exempts the compare from needing read permission. */
+    /* So far out[0] covers all flags and shared rules. The relevant flags now have their own
+     * compares, so narrow out[0] to the shared rules by moving its start past the last flag. The
+     * start must still begin with the flag prefix, so that is_fence_compare recognizes the compare
+     * and exempts it from the read permission check. */
     out[0].key = ARENA_JOIN(arena, flags, SPAN("\xff"));
     return n;
 }

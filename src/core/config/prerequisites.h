@@ -2,7 +2,8 @@
 #pragma once
 #include "core/config/config.h"
 
-/* The arena holds the check's cache, which is valid until the store changes. */
+/* Creates a prerequisite check. Its cache is allocated in the arena, and is valid until the store
+ * changes. */
 struct prerequisite_check *prerequisite_check_open(const struct config_callbacks *world,
                                                    const struct kv *kv, const struct kv_txn *txn,
                                                    struct arena *arena);
@@ -15,14 +16,15 @@ bool prerequisite_check_rejects_put(struct prerequisite_check *c, const struct k
  * an ancestor or descendant environment that the caller cannot read. `c` may be NULL. */
 bool prerequisite_must_write_fence_key(const struct prerequisite_check *c);
 enum { PARENT_COMPARES_MAX = 32 };
-/* Stores in `out` the compares that detect a race between a change of an environment's parent and a
- * flag write, and returns their number. `used` is the number of compares that the write already
- * has. If too few remain, one compare covers all flags. `c` may be NULL. */
+/* Stores in `out` the compares that detect a race between a flag write and a change of an
+ * environment's parent. Returns their number. `used` is the number of compares that the transaction
+ * already has. If there is no room for one compare per environment, a single compare covers all
+ * flags. `c` may be NULL. */
 size_t prerequisite_build_compares(const struct prerequisite_check *c, struct kv_compare *out,
                                    size_t used, struct arena *arena);
-/* Adds a compare to `fence` that fails the raw write `r` if an environment's parent changes before
- * it commits, because the check of its flags depends on the parents. Does nothing if `fence`
- * already has compares. */
+/* Adds a compare to `fence` that makes the raw write `r` fail if an environment's parent changes
+ * before the write commits. The permission check on the written flags' dependencies holds only for
+ * the current parents. Does nothing if `fence` already has compares. */
 void prerequisite_add_raw_write_compares(const struct config_callbacks *world, const struct kv *kv,
                                          const struct request *r, struct request_fence *fence,
                                          struct arena *arena);

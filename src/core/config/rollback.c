@@ -140,9 +140,9 @@ static enum err undo_keys(struct rollback_context *u, const struct kv *kv)
     return e;
 }
 
-/* Detects a rollback that names a flag as a config: the config has no history, but the caller can
- * read a flag of that name. Then returns true, with an error that explains how to roll the flag
- * back. */
+/* Returns true if the user has tried to roll back a flag as if it were a config: the config has no
+ * history, but the caller can read a flag of that name. In that case it adds an error that explains
+ * how to roll the flag back. */
 static bool report_flag_as_config(struct change_set *c, const struct kv *kv, struct span key,
                                   struct arena *arena)
 {
@@ -186,9 +186,9 @@ static void report_missing_version(struct change_set *c, const struct kv *kv, st
     change_set_add_error(c, ERR_COMPACTED, SPAN_NONE, detail);
 }
 
-/* Converts a rollback's target time or version to a revision. For a time, this is the latest write
- * up to then among all affected keys. If there is no such write, the result is revision 1, which
- * may have been compacted. */
+/* Converts a rollback's target time or version to a revision. A time maps to the last write to any
+ * of the rollback's keys at or before that time. If there is no such write, the result is revision
+ * 1, which may have been compacted. */
 static enum err find_revision(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
     if (c->has_version) {

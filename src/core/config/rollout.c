@@ -84,7 +84,8 @@ static enum err authorize_stop(const struct change_set *all, bool draft, struct 
     return ERR_PERMISSION_DENIED;
 }
 
-/* Adds the staged values to the result of items_of. Returns false if one is missing. */
+/* Fills in the value and type of each change in `c` from the rollout's staged values. `c` must come
+ * from items_of. Returns false if a staged value is missing. */
 static bool load_values(const struct rollout *r, struct change_set *c, const struct kv *kv,
                         struct arena *arena)
 {
@@ -394,15 +395,17 @@ void rollout_validate_start_request(struct rollout_start *s, const struct kv *kv
         check_free_slot(c->world, out);
 }
 
-/* Returns an error message if a rollout changes the prerequisites of a guarded flag, or NULL. A
- * guard covers a new prerequisite only once the rollout has ended. A plan with one wave serves the
- * new definition before that, so the flag would depend on an unprotected flag. */
+/* Returns an error message if a rollout changes the prerequisites of a guarded flag, or NULL.
+ *
+ * The flag's guard starts to protect a new prerequisite only when the rollout ends. But a plan with
+ * one wave serves the new definition earlier. Meanwhile, the guarded flag would depend on a flag
+ * that no guard protects. */
 static const char *check_prerequisites(const struct rollout_start *s, const struct kv *kv,
                                        struct arena *arena)
 {
     const struct rollout_plan *p = &s->rollout.plan;
-    /* Approvals alone do not show that a guard applies, because any draft can be approved. So check
-     * whether a guard requires them. */
+    /* Treat the rollout as guarded if a guard requires a rollout or requires approvals. It is not
+     * enough that the draft has approvals, because an unguarded draft can be approved too. */
     bool guarded =
         p->guarded || (p->approvals && draft_required_approvals(s->set, kv, arena).approvals);
     for (size_t i = 0; i < p->n_changes && guarded; i++) {

@@ -33,8 +33,9 @@ const char *rollout_build_start_txn(struct rollout_start *s, const struct kv *kv
 const char *rollout_build_step_txn(const struct rollout *r, const struct rollout_state *next,
                                    const struct config_callbacks *callbacks, const struct kv *kv,
                                    struct arena *arena, struct kv_txn *out);
-/* Fallback for aborting when the store accepts only deletions. Replaces the operations of a step's
- * transaction with the deletion of the staged values, without which a rollout has no effect. */
+/* Replaces the operations of `txn` with the deletion of the rollout's staged values. This aborts
+ * the rollout, which has no effect without those values. It is the fallback for a store that
+ * accepts only deletions. */
 void rollout_build_discard_txn(const struct rollout *r, struct arena *arena, struct kv_txn *txn);
 /* Builds a transaction that deletes some of the ended rollouts beyond the newest `keep`. Returns
  * false if there are none. */

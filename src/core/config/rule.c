@@ -12,7 +12,7 @@ bool config_rule_walk_next_name(struct rule_walk *w)
     }
     if (w->over)
         return false;
-    size_t n = w->name.len - 1; /* the next name is at least one byte shorter */
+    size_t n = w->name.len - 1; /* find the next shorter prefix that ends with a slash */
     while (n && w->key.data[n - 1] != '/')
         n--;
     w->name.len = n;

@@ -1,6 +1,6 @@
-/* Prevents reading a config through schema validation. A user who controls a schema could infer a
- * value from whether validation passes. So if the schema's author cannot read the value, that
- * user's write is refused before validation. */
+/* Prevents a user from learning a config's value through schema validation. A user who controls a
+ * schema could infer the value from whether validation passes. So a write by such a user is refused
+ * before validation, unless the user may read the value. */
 #include "core/config/impact.h"
 
 bool schema_is_by_caller_without_read_all(const struct impact *m, const struct kv_version *schema)

@@ -2,8 +2,8 @@
 #pragma once
 #include "core/config/config.h"
 
-/* Returns the caller's name. It is empty if no share applies: for the role root, and while
- * authentication is off. */
+/* Returns the name of the user whose quota the request counts against. Returns an empty span if no
+ * per-user quota applies, because the caller has the root role or authentication is off. */
 struct span user_quota_get_username(const struct config_callbacks *world);
 /* True if a user has reached their share of a common limit. `own` is the number of items, such as
  * rollouts, that the user has. `total` is the number that all users have, and `limit` its

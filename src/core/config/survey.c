@@ -1,10 +1,11 @@
-/* Checks the existing configs against a new schema. Like a write, it validates resolved values. */
+/* Checks the existing configs against a new schema. References in a value are resolved before it is
+ * validated, just as they are when a config is written. */
 #include "base/check.h"
 #include "core/config/impact.h"
 
 enum {
     SURVEY_VALUES_MAX = 1000,
-    SURVEY_BYTES_MAX = 4 << 20, /* of all resolved values together */
+    SURVEY_BYTES_MAX = 4 << 20, /* limit on the total size of the resolved values */
     SURVEY_EXAMPLES_MAX = 10,
 };
 
@@ -19,7 +20,7 @@ struct surveyor {
     const struct schema *schema;
     struct span name;
     struct arena *arena, scratch;
-    struct lineage *declared; /* the environments that have a record */
+    struct lineage *declared; /* each explicitly declared environment, with its ancestors */
     size_t n_declared, visits, bytes, work;
     uint64_t steps;
     const struct rollout_view *view; /* set while a rollout's values are checked */

@@ -34,7 +34,8 @@ struct search {
      * undefined variant. */
     struct rule_scope *scope;
     struct span environment, missing;
-    const struct shared_rules *variants; /* used as an index of the variants' names */
+    /* The flag's variants; this type is reused for lookup by name. */
+    const struct shared_rules *variants;
 };
 
 /* Returns null if the text is not a JSON object with that field. */
@@ -158,7 +159,8 @@ static bool search_rule(struct search *s, const struct fval *rule, bool truthy, 
 
 struct verdict {
     const struct fval *targeting;
-    struct span missing; /* valid until the scope is used again */
+    /* The undefined variant's name; valid until the rule_scope is used again. */
+    struct span missing;
 };
 
 static bool is_broken(struct variant_check *c, struct rule_scope *scope, struct span environment,
@@ -231,7 +233,8 @@ static bool inherits(const struct variant_check *c, struct span heir, struct spa
     return false;
 }
 
-/* True if the shared rules of the environment `written` break this stored flag. */
+/* True if the write to the shared rules of the environment `written` makes the stored flag `v` name
+ * a variant that the flag does not define. */
 static bool breaks_flag(struct variant_check *c, struct span written, const struct kv_version *v,
                         struct arena *scratch, struct arena *arena, struct config_fault *out)
 {

@@ -49,7 +49,7 @@ struct coordinate_session {
     /* True if the session depends on a "serfHealth" check that was in the store when the session
      * was created. */
     bool has_heartbeat;
-    int64_t created, modified; /* revisions */
+    int64_t created, modified; /* the session's create and modify revisions */
 };
 
 bool consul_is_uuid(struct span id);
@@ -116,8 +116,9 @@ struct coordinate_result {
     struct coordinate_entry entry;
     bool with_value;
     bool absent; /* get-or-empty found no key, so the indexes are 0 */
-    /* True for a result of get-tree. The transaction has no compare that would detect this key's
-     * deletion before the commit; see consul_kv_omit_deleted_keys_in_result. */
+    /* True if this result comes from get-tree. Another write can delete such a key before the
+     * transaction commits, and no compare detects that. consul_kv_omit_deleted_keys_in_result
+     * removes those results afterwards. */
     bool unguarded;
 };
 

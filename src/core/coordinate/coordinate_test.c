@@ -179,7 +179,8 @@ TEST(coordinate_lock_delay_holds)
                  "failed to lock key \"k\", lock is already held");
     w.now_ms++;
     EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0), "");
-    /* If the lock was not released yet, the next attempt to lock starts the delay. */
+    /* If a session has ended but its lock is still stored, the lock delay starts at the next
+     * attempt to lock the key. */
     begin_session(A, false, 5000);
     EXPECT_ERROR(run_one(COORDINATE_UNLOCK, "", B, 0), "");
     EXPECT_ERROR(run_one(COORDINATE_LOCK, "me", A, 0), "");
@@ -270,7 +271,8 @@ TEST(coordinate_lock_delay_survives_a_delete)
     }
 }
 
-/* Consul limits the delay to 60 s, but clients of earlier releases rely on the full delay. */
+/* A lock delay above 60 s is honored in full. Consul caps it at 60 s, but earlier confman releases
+ * did not, and their clients rely on that. */
 TEST(coordinate_lock_delay_can_exceed_a_minute)
 {
     setup();
@@ -397,7 +399,8 @@ TEST(coordinate_deletes_overlapping_trees_once)
         ops[i] =
             (struct coordinate_op){ .verb = COORDINATE_DELETE_TREE, .key = span_text(prefixes[i]) };
     EXPECT(consul_kv_plan_txn(w.kv, w.now_ms, ops, 5, NULL, &w.arena, &plan) == ERR_OK);
-    EXPECT(plan.n_ops == 4); /* the keys and the metadata of two trees */
+    /* Two prefixes remain; each needs one delete for keys and one for metadata. */
+    EXPECT(plan.n_ops == 4);
     EXPECT(span_equal(plan.ops[0].del.key, consul_kv_build_store_key(SPAN("c/"), &w.arena)));
     EXPECT(span_equal(plan.ops[2].del.key, consul_kv_build_store_key(SPAN("a/"), &w.arena)));
     EXPECT(teardown());

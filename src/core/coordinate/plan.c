@@ -4,7 +4,8 @@
 #include "base/format.h"
 #include "core/coordinate/coordinate_int.h"
 
-/* Lock delays below this need not be kept: they end before another client could lock the key. */
+/* A lock delay shorter than this is not preserved when its key is deleted, because it would end
+ * before another client could lock the key. */
 enum { DELAY_MS_MIN = 100 };
 
 enum {
@@ -15,9 +16,9 @@ enum {
     WRITES_PER_OP = 5,
     COMPARES_PER_OP = 4,
     NESTED_OPS_MAX = 32,
-    /* These two limits keep a transaction's compares few enough for its nested operations to fit in
-     * KV_OPS_MAX. With more than BLIND_SLOTS_MAX keys, each key gets one strict compare instead of
-     * several (guard_slot). At most SESSION_GUARDS_MAX sessions get a compare. */
+    /* These two constants limit a transaction's compares, so that its nested operations still fit
+     * in KV_OPS_MAX. If it has more than BLIND_SLOTS_MAX keys, guard_slot adds one compare per key
+     * instead of up to three. At most SESSION_GUARDS_MAX sessions get a compare. */
     BLIND_SLOTS_MAX = 8,
     SESSION_GUARDS_MAX = 16,
     /* Limits the results that repeat keys of an earlier get-tree. Otherwise a small request could
@@ -32,7 +33,8 @@ struct slot {
     const struct kv_version *was;
     struct span locked_by; /* the lock holder according to the store */
     int64_t lease;         /* the lease that the key is attached to */
-    /* there: the key exists; dirty: it changed; swept: a delete-tree covers it. */
+    /* Whether the key exists (`there`), was changed by this transaction (`dirty`), and is covered
+     * by one of its delete-tree operations (`swept`). */
     bool there, dirty, swept;
     bool removed; /* true if the key was deleted, so that a later write creates it anew */
     bool read;    /* true if an operation depends on the key's value or index */
@@ -71,7 +73,8 @@ __attribute__((format(printf, 2, 3))) static bool fail(struct plan *p, const cha
 
 size_t consul_kv_estimate_entry_bytes(struct span key, size_t value_bytes)
 {
-    size_t bytes = ENTRY_BYTES + (value_bytes + 2) / 3 * 4; /* Values are in base64. */
+    /* The response encodes values in base64. */
+    size_t bytes = ENTRY_BYTES + (value_bytes + 2) / 3 * 4;
     for (size_t i = 0; i < key.len; i++)
         bytes += key.data[i] < 0x80 && key.data[i] > '"' && key.data[i] != '\\' ? 1 : 6;
     return bytes;
@@ -442,7 +445,9 @@ static enum err get_tree(struct plan *p, struct span prefix)
     return e;
 }
 
-/* Keeps the deleted trees disjoint, because quotas and guards scan each of them. */
+/* Adds a prefix to the list of prefixes that the transaction deletes. If one prefix contains
+ * another, only the shorter is kept, so that quota and guard checks do not scan the same keys
+ * twice. */
 static void add_deleted_tree(struct plan *p, struct span prefix)
 {
     size_t kept = 0;
@@ -546,8 +551,9 @@ static void guard_slot(struct plan *p, const struct slot *s, struct span key)
     }
 }
 
-/* Makes the transaction fail if the session has ended. Beyond SESSION_GUARDS_MAX no compare is
- * added; the transaction then still fails, because the session's lease is gone. */
+/* Adds a compare that makes the transaction fail if the session has ended. At most
+ * SESSION_GUARDS_MAX such compares are added. Omitting the rest is safe: the transaction also uses
+ * the session's lease, and fails if that lease is gone. */
 static void guard_session(struct plan *p, struct span id)
 {
     struct span place = consul_session_store_key(id, p->arena);

@@ -73,7 +73,8 @@ bool enroll_parse_token(struct span text, struct arena *arena, struct enroll_tok
     buf_open(&b, arena->alloc);
     bool good = base64_decode(span_from(text, TOKEN_PREFIX.len), true, &b);
     struct span in = arena_take(arena, &b);
-    /* Encoding the fields again verifies the checksum, and that nothing follows it. */
+    /* Decode the fields, encode them again, and compare the result with the input. This verifies
+     * the checksum and rejects trailing bytes. */
     return good && read_format(&in) && span_u8(&in, &out->kind) &&
            span_take(&in, ENROLL_SECRET_BYTES, &out->secret) &&
            span_take(&in, ENROLL_PIN_BYTES, &out->pin) &&

@@ -13,7 +13,7 @@ enum {
     ENROLL_ID_DIGITS = 12,
     ENROLL_NAME_MAX = 63,
     ENROLL_HOST_MAX = 200,
-    ENROLL_ENDPOINTS_MAX = 5, /* addresses in a token */
+    ENROLL_ENDPOINTS_MAX = 5, /* maximum number of member addresses in a join token */
     ENROLL_TOKENS_MAX = 1000,
     ENROLL_USES_MAX = 16,
     ENROLL_TOKEN_TTL_S = 86400,
@@ -67,23 +67,24 @@ struct enroll_stored_token {
     uint8_t kind;
     struct span hash, creator; /* hash: SHA-256 of the secret */
     int64_t uses, used, until_s;
-    uint64_t cluster; /* the id of the cluster that created it */
+    uint64_t cluster; /* the id of the cluster that created the join token */
     /* For ENROLL_REGION: `region` names the new region. `founder` becomes this cluster's region
      * name if it has none when the token is used. */
     struct span region, founder;
-    /* The CA that the token pins. The token is valid only while that CA is. */
+    /* Fingerprint of the CA that the join token pins. The token becomes invalid when that CA is no
+     * longer valid. */
     struct span ca_fingerprint;
 };
 void enroll_encode_stored_token(const struct enroll_stored_token *t, struct buf *out);
 bool enroll_decode_stored_token(struct span in, struct enroll_stored_token *out);
 
-/* A machine that has used a token and has not started its server yet. */
+/* A machine that was admitted with a join token and has not started its server yet. */
 struct enroll_admission {
     struct span name, token_id;
-    struct span request_hash; /* SHA-256 of its CSR, by which a repeated request is recognized */
+    struct span request_hash; /* SHA-256 of the machine's CSR, used to recognize a retry */
     uint64_t replaces;        /* ID of the member that the machine replaces, or 0 */
     int64_t until_s;          /* expiry time; set to 0 when a new region's join token is revoked */
-    uint64_t cluster;         /* the id of the cluster that admitted it */
+    uint64_t cluster;         /* the id of the cluster that admitted the machine */
     struct span region, founder; /* copied from the token if the machine starts a new region */
 };
 void enroll_encode_admitted_member(const struct enroll_admission *a, struct buf *out);

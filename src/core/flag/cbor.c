@@ -1,7 +1,7 @@
-/* A language-independent byte encoding of values, which flagd hashes since its core 0.19 (see
- * docs/architecture-decisions/fractional-non-string-rand-units.md in flagd). It is CBOR's core
- * deterministic encoding (RFC 8949, 4.2.1): shortest heads and floats, and map entries sorted by
- * their encoded keys. */
+/* Encodes values as the language-independent bytes that flagd hashes, from version 0.19 of its core
+ * library on (see docs/architecture-decisions/fractional-non-string-rand-units.md in flagd). The
+ * format is CBOR's core deterministic encoding (RFC 8949, 4.2.1): item heads and floats use their
+ * shortest form, and map entries are sorted by their encoded keys. */
 #include "core/flag/flag_int.h"
 
 enum { MEMBERS_MAX = 256 }; /* fields per object; limited because they are insertion-sorted */
@@ -55,7 +55,8 @@ static bool as_half(uint32_t single, uint16_t *out)
     }
     if (exponent < -24 || exponent > -15)
         return false;
-    uint32_t whole = mantissa | 0x800000, shift = (uint32_t)(-1 - exponent); /* subnormal */
+    /* The result is a subnormal number. */
+    uint32_t whole = mantissa | 0x800000, shift = (uint32_t)(-1 - exponent);
     *out = (uint16_t)(sign | whole >> shift);
     return !(whole & ((1u << shift) - 1));
 }

@@ -94,8 +94,9 @@ static bool has_same_long_integers(struct span a, struct span b)
     return true;
 }
 
-/* True if the object has the field with the same value. Clients get variants and metadata as they
- * were written, so integers that round to the same double still differ. */
+/* True if `object` has a field with the same name and value as `m`. Two integers count as different
+ * even if they round to the same double, because clients receive variants and metadata exactly as
+ * they were written. */
 static bool has_same_field(const struct fval *object, const struct fval_member *m)
 {
     const struct fval_member *old = NULL;

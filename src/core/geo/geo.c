@@ -111,7 +111,9 @@ static bool assign(struct geo *g, const struct geo_network *n, uint32_t rule)
     return link != NULL;
 }
 
-/* Copies a subtree of by_rule, merging equal siblings. */
+/* Copies a subtree of the trie g->by_rule into `to`, and returns the link to the copy. Equal
+ * sibling leaves are merged into one. If `by_list` is set, leaves are equal whenever their rules
+ * have the same region list. */
 static uint32_t merge(struct geo *g, uint32_t link, bool by_list, struct trie *to)
 {
     if (link & LEAF)

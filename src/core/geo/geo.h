@@ -1,9 +1,10 @@
 /* geo: maps a client's address to the regions that should serve it, best first.
  *
- * The operator's networks take precedence over the countries and continents of a GeoIP database,
- * and those over measured round trips and the default. All are compiled into one binary trie.
- * Siblings with the same list are merged, so that client-subnet scopes (RFC 7871) are as wide as
- * possible. IPv4 addresses are mapped into IPv6 as ::ffff:a.b.c.d. Pure. */
+ * Networks that the operator has listed take precedence. Next come the countries and continents of
+ * a GeoIP database, and then measured round trip times and the default. All these rules are
+ * compiled into one binary trie. Sibling nodes with the same region list are merged, so that
+ * client-subnet scopes (RFC 7871) are as wide as possible. IPv4 addresses are mapped into IPv6 as
+ * ::ffff:a.b.c.d. Pure. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -48,7 +49,7 @@ bool geo_compile_map(struct geo *g);
 struct geo_answer {
     const struct span *regions;
     size_t n;
-    uint8_t bits; /* all addresses with the same prefix of this length get the same list */
+    uint8_t bits; /* all addresses that share this many leading bits get the same regions */
 };
 struct geo_answer geo_find_regions(const struct geo *g, const uint8_t address[16]);
 /* Returns the number of the geo map's text line that applies to an address, counting from 1. */

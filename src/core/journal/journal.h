@@ -28,7 +28,7 @@ enum journal_what {
 };
 
 struct journal_line {
-    uint8_t what;     /* enum journal_what */
+    uint8_t what;     /* the kind of change (enum journal_what) */
     int64_t at_ms;    /* since 1970, by the clock of the member that received the request */
     int64_t revision; /* the store's revision then, which orders the line among key changes */
     struct span who;  /* the actor; empty if unauthenticated or the cluster itself */

@@ -44,10 +44,10 @@ int keys_find_reserved_prefix(struct span key)
 {
     if (key.len <= INITIAL_AT || !keys_is_reserved(key))
         return -1;
-    /* Searches backwards, because a longer prefix sorts later. */
+    /* Search backwards to find the longest match first, because longer prefixes sort later. */
     for (int i = rows_end[key.data[INITIAL_AT]] - 1; i >= 0; i--) {
         struct span prefix = keys_rows[i].prefix;
-        size_t at = prefix.len - 2; /* comparing one byte rules out most prefixes without a call */
+        size_t at = prefix.len - 2; /* test one byte first, to avoid most calls of span_starts */
         if (key.len >= prefix.len && key.data[at] == prefix.data[at] && span_starts(key, prefix))
             return i;
     }

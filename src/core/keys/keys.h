@@ -25,7 +25,8 @@ enum keys_who {
     KEYS_WHO_SEAL,
 };
 
-/* In the order of increasing protection. */
+/* How a reserved prefix is protected from raw key access, such as etcd's API (see keys.def).
+ * Ordered from least to most protected. */
 enum keys_raw { KEYS_RAW_OPEN, KEYS_RAW_READ, KEYS_RAW_HIDDEN };
 
 enum keys_region {
@@ -53,7 +54,8 @@ static inline struct span keys_prefix(enum keys_name name)
 
 /* names of deleted Vault policies, which stay reserved */
 #define KEYS_DELETED_POLICIES "confman/vault/deleted-policy/"
-#define KEYS_DISABLED_STORE "confman/vault/disabled-store" /* see core/region/parent.h */
+/* Written when a Vault mount is disabled; see core/region/parent.h. */
+#define KEYS_DISABLED_STORE "confman/vault/disabled-store"
 #define KEYS_RESERVED SPAN("confman/")
 #define KEYS_RESERVED_END SPAN("confman0")
 
@@ -66,7 +68,7 @@ static inline bool keys_is_reserved(struct span key)
 /* Returns the first key after all keys with the prefix. */
 struct span keys_prefix_end(enum keys_name name);
 
-/* Returns the row with the longest prefix that matches the key, or -1. */
+/* Returns the index in keys_rows of the longest reserved prefix that matches the key, or -1. */
 int keys_find_reserved_prefix(struct span key);
 /* True if the access rule `who` applies to the key at the given cluster version. */
 bool keys_has_access_rule(struct span key, enum keys_who who, unsigned cluster_version);

@@ -102,8 +102,8 @@ TEST(keys_that_tell_of_others)
     EXPECT(!keys_is_draft_state(SPAN("confman/config/a"), SPAN("confman/config/a/state")));
 }
 
-/* The replication policy of a prefix is permanent: changing this list breaks existing
- * federations. */
+/* Checks how each reserved prefix is replicated between regions. The expected values must never
+ * change, because that would break existing federations. */
 TEST(keys_of_other_regions)
 {
     static const struct {

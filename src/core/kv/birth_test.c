@@ -4,7 +4,8 @@
 
 #define KEY SPAN("confman/config/a")
 
-enum { DELETE = -1, PUT = 0 }; /* a step above 0 is a replicated put with that version */
+/* Test steps; a positive step is a replicated put with that version number. */
+enum { DELETE = -1, PUT = 0 };
 enum { STEPS = 5 };
 static const char *const AUTHORS[STEPS] = { "ann", "ben", "cat", "dan", "eve" };
 
@@ -26,7 +27,8 @@ static bool apply_step(struct kv *kv, struct arena *arena, int at, int step)
     return err == ERR_OK && n == 1;
 }
 
-/* True if, after each step, the key's creation is the first step since its last deletion. */
+/* Applies the steps to one key. Returns true if the key's creation time and creator always come
+ * from the first put since its last deletion. */
 static bool births_are_right(const int steps[STEPS])
 {
     struct alloc heap;

@@ -93,7 +93,7 @@ bool kv_retention_scan_step(struct kv *kv, size_t *budget)
             buf_shrink(&k->at, 0);
             break;
         }
-        buf_u8(&k->at, 0); /* continue at the next possible key */
+        buf_u8(&k->at, 0); /* append a NUL, so that the scan resumes after this key */
         kv_trim_old_versions(kv, key, SIZE_MAX);
     }
     return k->walking;

@@ -13,7 +13,7 @@ enum { KEYS = sizeof(NAMES) / sizeof(NAMES[0]), KEPT = 3 };
 struct event {
     int key;
     const struct event *first; /* the event that created the key */
-    bool unknown;              /* dropped before creation times were recorded */
+    bool unknown; /* this version was compacted before the store began to record creation times */
     int64_t at_ms;
     bool tombstone, lost;
     uint8_t value;
@@ -193,7 +193,8 @@ static bool versions_agree(struct model *w, const struct kv *kv, int key)
         const struct event *e = &w->events[i];
         if (e->key != key || e->lost)
             continue;
-        /* The version numbers of deletions from before retention was enabled do not matter. */
+        /* A deletion only needs the right revision. Its version number may differ from the model's
+         * if the deletion happened before retention was enabled. */
         if (at == n || (!same(out[at], e) && !(e->tombstone && out[at]->mod_revision == e->mod)))
             return false;
         if (key < KEPT && !birth_agrees(w, kv, out[at], e))
@@ -211,8 +212,9 @@ static const struct event *first(const struct model *w, int key)
     return i < w->n ? &w->events[i] : NULL;
 }
 
-/* A read returns the true value, or ERR_COMPACTED only where the rules dropped it. A read before a
- * key's first version finds nothing, but only while that first version is kept. */
+/* True if reading the key at a past revision agrees with the model. The read may fail with
+ * ERR_COMPACTED only if the retention limits have dropped the version. A read before the key's
+ * first version must find nothing, or may fail if that first version was dropped. */
 static bool past_agrees(struct model *w, const struct kv *kv, int key, int64_t revision)
 {
     const struct kv_version *v;
@@ -275,8 +277,8 @@ static void save(struct kv *kv, struct buf *out)
     kv_save_close(s);
 }
 
-/* Both stores save the same bytes, whatever they have freed. The second is then reloaded from
- * them. */
+/* Saves both stores, and returns true if they produce the same bytes although they may have freed
+ * different versions. Then replaces the second store with one loaded from those bytes. */
 static bool save_once(struct model *w)
 {
     struct buf bytes[2];
@@ -369,7 +371,8 @@ TEST(kv_keeps_histories_like_the_model)
     }
 }
 
-/* Retention costs other keys no memory: compaction leaves none of their old versions. */
+/* Enabling history retention uses no extra memory for ordinary application keys, because compaction
+ * still frees all their old versions. */
 TEST(kv_keeping_costs_plain_keys_nothing)
 {
     struct alloc heaps[2];
@@ -393,7 +396,7 @@ TEST(kv_keeping_costs_plain_keys_nothing)
         EXPECT(kv_compact_with_retention(kv, 3001, &(struct kv_keep){ .versions = 100 }) == ERR_OK);
         while (kv_compact_step(kv, 100))
             ;
-        kv_index_close(&kv->index); /* its size depends on the hash seed */
+        kv_index_close(&kv->index); /* exclude the index, whose size depends on the hash seed */
         used[on] = heaps[on].used;
         kv_close(kv);
     }

@@ -5,7 +5,7 @@
 struct kv_ranging {
     struct kv *kv;
     struct alloc *alloc;
-    struct kv_range range; /* its spans point into `bytes` */
+    struct kv_range range; /* a copy of the request, whose spans point into `bytes` */
     struct buf bytes;
     struct kv_range_plan plan;
     const struct kv_key *next; /* NULL once the scan is finished */

@@ -32,7 +32,7 @@ struct kv_version {
 enum { KV_SUB_BITS = 8 };
 
 struct kv_detail {
-    uint32_t key_low, older_low; /* two 48-bit addresses; see key_of and key_older */
+    uint32_t key_low, older_low; /* low bits of two 48-bit addresses; see key_of and key_older */
     uint16_t key_high, older_high;
     uint32_t sub;
     int64_t create_revision, version, updated_at_ms;

@@ -2,7 +2,8 @@
 #pragma once
 #include "core/machine/command.h"
 
-/* The state before a command, used to detect that a successful command changed nothing. */
+/* Values saved before a command is applied. Comparing them with the state afterwards shows whether
+ * a successful command changed anything. */
 struct journaling_before {
     size_t alarms;
     uint8_t level;

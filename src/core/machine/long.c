@@ -20,8 +20,8 @@ struct machine_long {
     struct lease_path *path;
     struct kv_trail *trail;
 
-    bool began;                              /* a store transaction was begun */
-    size_t looked;                           /* number of changes classified so far */
+    bool began;    /* a store transaction was begun */
+    size_t looked; /* number of changes that classify_changes has processed */
     VEC(struct kv_change) puts, own, leased; /* leased: deletions of keys that had a lease */
     size_t tidied; /* how many keys in `leased` have been detached from their leases */
     VEC(size_t) runs;

@@ -1,11 +1,12 @@
 /* long: applies commands that delete many keys in steps, so that they do not block other work.
  *
- * A command is planned (for quotas), written, and then becomes visible atomically: revision, digest
- * and applied index. Detaching the deleted keys from their leases follows in further steps, before
- * the next command. Until then, machine_key_still_has_lease tells which keys are attached.
+ * The first steps compute the command's effect on quotas, and the next ones write its changes. The
+ * new revision, digest and applied index then become visible atomically. Further steps detach the
+ * deleted keys from their leases, before the next command starts. Until they finish, use
+ * machine_key_still_has_lease to check whether a key is attached.
  *
- * The result equals that of machine_apply byte for byte, so members may use different steps or
- * none. */
+ * The result equals that of machine_apply byte for byte. So members may use different step sizes,
+ * or apply the command all at once. */
 #pragma once
 #include "core/machine/command.h"
 

@@ -1,9 +1,12 @@
-/* Protects the server's own records from raw requests (etcd's API). A narrow role, such as one that
- * registers a service, is stored as permissions on those records. It may use them only through the
- * API that validates its writes and filters its reads. The column "raw" of keys.def says which keys
- * are protected; raw access to them needs a permission on all of "confman/".
+/* Protects the server's own keys from raw requests (etcd's API).
  *
- * The log does not record which writes were raw, so they are checked before they are proposed. */
+ * A narrow role, such as one that may register a service, is stored as permissions on those keys.
+ * Its users must go through the dedicated API, which validates their writes and filters their
+ * reads. So raw access to a protected key needs a permission on all of "confman/". The column "raw"
+ * of keys.def says which keys are protected.
+ *
+ * Raw writes are checked before they are proposed, because the log does not record which writes
+ * were raw. */
 #include "core/keys/keys.h"
 #include "core/machine/machine.h"
 

@@ -17,7 +17,7 @@
 #define MESH_TRAFFIC "mesh/traffic/"
 #define MESH_CALLERS "mesh/callers/"
 #define MESH_CONFIGS "confman/config/" MESH_ENVIRONMENT "/" /* key prefix in the store */
-#define MESH_USER "mesh:"          /* a certificate logs in as "mesh:NS/SERVICE" */
+#define MESH_USER "mesh:" /* a mesh certificate authenticates as the user "mesh:NS/SERVICE" */
 #define MESH_PORT_META "mesh_port" /* instance metadata: the mutual TLS port */
 /* The instance metadata key in which a sidecar reports the latest step of a CA rotation that it has
  * received. */
@@ -31,8 +31,6 @@ enum {
     MESH_ROUTES_MAX = 64,
     MESH_LIST_MAX = 256, /* rules per config; callers, methods or paths per rule */
 };
-
-/* Older aliases of SPAN_ARG and arena_format_span. */
 
 /* ---- names ---- */
 

@@ -20,8 +20,8 @@ size_t mesh_count_items(struct mesh_reader *r, const struct jdoc *v, enum jdoc_t
 uint32_t mesh_read_number(struct mesh_reader *r, const struct jdoc *v, uint32_t min, uint32_t max,
                           uint32_t default_value);
 unsigned mesh_read_enum(struct mesh_reader *r, const struct jdoc *v, const char *const *choices);
-struct span mesh_read_string(struct mesh_reader *r,
-                             const struct jdoc *v); /* empty after an error */
+/* Returns an empty span on error, or if `v` is NULL. */
+struct span mesh_read_string(struct mesh_reader *r, const struct jdoc *v);
 struct span mesh_read_path(struct mesh_reader *r, const struct jdoc *v);
 struct span mesh_to_lower_case(struct span text, struct arena *arena);
 bool mesh_path_is_normalized(struct span path);

@@ -18,7 +18,8 @@
 #define MOUNT_RECORDS "confman/mount/"
 /* The key MOUNT_STORES + NAME records that a mount has used NAME as its storage name. */
 #define MOUNT_STORES "confman/vault/store/"
-#define MOUNT_TABLE_VERSION "confman/vault/mounts" /* serializes changes of the table */
+/* The key that serializes changes to the mount table. */
+#define MOUNT_TABLE_VERSION "confman/vault/mounts"
 /* prefix of the listed name of a mount that a conflict has made inactive */
 #define MOUNT_DISPLACED_PREFIX "displaced:"
 
@@ -27,7 +28,8 @@ enum mount_state { MOUNT_LIVE, MOUNT_DISPLACED, MOUNT_DUPLICATE };
 struct mount {
     const char *path; /* no trailing slash; auth methods start with "auth/" */
     const char *type, *store;
-    /* May be empty. Has only the first digits if the mount is known only from its accessor. */
+    /* The mount's UUID, which may be empty. If the mount was found only through its Vault accessor,
+     * this holds just the leading digits that the accessor contains. */
     const char *uuid;
     bool recorded;
     enum mount_state state;

@@ -103,7 +103,7 @@ static int compare(struct span a, struct span b)
 enum expansion {
     EXPANSION_SKIPPED, /* the rule does not apply */
     EXPANSION_PLAIN,
-    EXPANSION_WILDCARD, /* a value contains a wildcard */
+    EXPANSION_WILDCARD, /* a template variable's value contains a wildcard */
     EXPANSION_UNKNOWN,  /* a variable has no value, and was replaced by "*" */
 };
 

@@ -35,12 +35,12 @@ json_t *policy_parse_acl(struct span text, char *why);
 struct policy_match {
     struct arena *arena;
     struct span path;
-    /* Returns the value of {{name}} in a pattern, or NULL if it has none. A deny rule then
-     * applies for any value, and other rules are skipped. */
+    /* Returns the value of the template variable {{name}}, or NULL if it has none. If a variable
+     * has no value, it matches any text in a deny rule, and other rules that use it are skipped. */
     const char *(*variable)(void *context, struct span name);
     void *context;
-    /* If set, a template value that contains a slash or wildcard is substituted as plain text. Use
-     * the result only to restrict access, never to grant it. */
+    /* If set, slashes and wildcards in a template variable's value are substituted as plain text. A
+     * match made in this mode may be used only to restrict access, never to grant it. */
     bool literal;
 
     bool skipped;        /* a rule was skipped only because `literal` was not set */

@@ -107,7 +107,8 @@ bool prepared_query_find_by_id(const struct kv *kv, struct span id, struct arena
 static const char *const variables[] = { "${name.full}", "${name.prefix}", "${name.suffix}" };
 enum { VARIABLES = sizeof(variables) / sizeof(*variables) };
 
-/* Returns the variable at the start of the text, or VARIABLES. */
+/* Returns the index of the template variable that the text starts with, or VARIABLES if there is
+ * none. */
 static size_t variable_at(struct span text)
 {
     size_t i = 0;

@@ -1,9 +1,10 @@
 /* prepared: Consul's prepared queries, which are named lookups of a service with failover to other
  * regions.
  *
- * A query is the key "confman/query/NAME/" of one region, where NAME is escaped as a service's name
- * is. The value is the JSON of Consul's API, and starts with the field "ID". A record that does not
- * fit its key is ignored. Source: Consul's API documentation. This module does no I/O. */
+ * A query is stored in one region, under the key "confman/query/NAME/". NAME is escaped like a
+ * service name. The value is the JSON of Consul's API, and starts with the field "ID". A stored
+ * query is ignored if the name in its JSON does not match its key. The behavior follows Consul's
+ * API documentation. This module does no I/O. */
 #pragma once
 #include "core/catalog/regions.h"
 
@@ -34,13 +35,13 @@ struct prepared_query {
     bool removes_empty_tags;
     struct span service;
     bool only_passing;
-    struct prepared_texts tags; /* required, or forbidden if they start with "!" */
+    struct prepared_texts tags; /* tags that an instance must have; "!TAG" forbids a tag */
     struct prepared_pairs node_meta, service_meta;
     int64_t nearest;
     struct prepared_texts datacenters;
     struct span ttl; /* TTL of DNS records, as a duration; may be empty */
     uint32_t ttl_s;
-    int64_t created, modified; /* revisions */
+    int64_t created, modified; /* the query's create and modify revisions */
 };
 
 struct span prepared_query_key(struct span name, struct arena *arena);
@@ -67,8 +68,8 @@ struct prepared_result {
     const struct catalog_region *region;   /* the last region tried; NULL for the local region */
     const struct catalog_service *service; /* NULL if the query selects no instance in `region` */
     unsigned failovers;                    /* the number of other regions that were tried */
-    uint32_t scanned;                      /* instances */
-    bool skipped;                          /* A region that was tried had no catalog. */
+    uint32_t scanned;                      /* the number of service instances that were examined */
+    bool skipped; /* a region was skipped because its catalog is not available here */
 };
 /* Chooses the region that answers the query. Tries the local region, then the nearest regions, then
  * those that the query names. Regions that do not respond or should receive no traffic are tried

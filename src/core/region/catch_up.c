@@ -149,8 +149,8 @@ static void compare_if_needed(struct region_sync *y, uint32_t group)
             most = points;
         }
     }
-    /* Count a disk rollback if we lack records that the peer knows all regions, including ours,
-     * once confirmed. */
+    /* The peer's stable vector lists the records that all regions, including ours, have confirmed.
+     * If we lack any of them now, count a disk rollback. */
     if (best && !joining && !region_has_applied_vector(s, group, &best->groups[group].heads.stable))
         y->status.rollbacks++;
     if (best)

@@ -84,8 +84,10 @@ static enum err check_keys_of_prefix(struct region_state *s, const struct region
     return c->prefix.len && region_prefix_has_leases(s, c->prefix) ? ERR_REGION_LEASE : ERR_OK;
 }
 
-/* The regions of a rule's previous group answer reads during its copy, because they have the keys.
- * So that group must not gain regions. With `force`, the changed prefix moves to another group. */
+/* Keeps the change `c` from adding regions to a replication group that some prefix used under its
+ * previous sharing rule. While that prefix is copied to its new group, the old group's regions
+ * answer reads for it, but an added region would lack the keys. Setting `force` moves the prefix of
+ * `c` to another group instead. */
 static void protect_previous_groups(const struct region_state *s, struct region_change *c)
 {
     if (region_has_copy_recovery(s) && region_change_extends_previous_group(state_table(s), c))
@@ -110,7 +112,7 @@ static enum err apply_table_change(struct execution *x, const struct regions_con
         return ERR_REGION_PENDING; /* the region table changed after the proposal */
     if (c.kind == REGION_CHANGE_FOUND)
         c.prefix = REGION_OWN_RULE;
-    if (c.kind == REGION_CHANGE_RENEW) /* for a renewal, `force` hands over unfinished copies */
+    if (c.kind == REGION_CHANGE_RENEW) /* here, `force` enables hand_over_copies (table_change.c) */
         c.force = region_has_copy_recovery(x->s);
     protect_previous_groups(x->s, &c);
     enum err err = check_keys_of_prefix(x->s, &c);
@@ -148,7 +150,9 @@ static enum err do_table(struct execution *x)
         s->table->renewing != REGION_END_RESTORED && region_self_is_in_group(s, AUTH_GROUP))
         region_table_freeze_writes(s->table, REGION_END_RESTORED, around.now_ms);
     if (cut != state_table(s)->cut) {
-        if (x->c->kind != REGION_DO_CHANGE) /* a sole region's change needs no confirmation */
+        /* Skip the check for our own change. It takes effect at once only in a sole region, which
+         * confirms nothing. */
+        if (x->c->kind != REGION_DO_CHANGE)
             region_detect_forgotten_rule_change(s, confirmed, x->now_ms);
         region_move_crdt_parts_to_new_group(s);
         failover_epoch_restore_saved(s, eras, x->now_ms);

@@ -17,7 +17,9 @@ enum region_command_kind {
     /* Applies another region's gossip about the region table. bytes: the message; flag: adopt the
      * sender's table after a split brain; number: from region_sync_find_groups_that_may_fork. */
     REGION_DO_GOSSIP,
-    REGION_DO_CLOCK, /* Sets the clock for write stamps to the leader's time in the command. */
+    /* Sets the clock that timestamps replicated writes to the leader's time, which the command
+     * carries. */
+    REGION_DO_CLOCK,
     /*
      * Applies a replication record from another region. group: the replication group; origin: the
      * writer's id; chain: the cumulative hash of the writer's earlier records; bytes: the record.

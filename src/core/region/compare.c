@@ -146,7 +146,8 @@ void anti_entropy_close(struct region_sync *y)
         sync_send_exchange_request(y);
     }
     sync_begin_peer_exchange(y, NULL);
-    /* Tombstone collection was paused for this comparison; run it before the next one starts. */
+    /* Tombstone collection was paused during this comparison. Reset its timer, so that it runs
+     * before the next comparison starts. */
     y->stable_ms = 0;
     region_snapshot_close(c->pin);
     VEC_CLOSE(&c->hashes, y->alloc);
@@ -328,9 +329,9 @@ static bool needs_command(const struct region_state *s, const struct comparison 
 }
 
 /* Call before merging the source region's entry `theirs`. If our entry for the key is a discarded
- * write, the value that it overwrote may be newer than `theirs`. In that case this proposes
- * restoring that value first. `theirs` then loses by last-writer-wins, and becomes a conflict if we
- * had not seen it before. */
+ * write, looks up the value that the write overwrote. If that value is newer than `theirs`,
+ * proposes a command that restores it. `theirs` then loses to the restored value, and becomes a
+ * conflict unless we had seen `theirs` before. */
 static void restore_hidden_winner(struct region_sync *y, const struct entry *theirs)
 {
     const struct region_state *s = *y->state;
@@ -343,8 +344,8 @@ static void restore_hidden_winner(struct region_sync *y, const struct entry *the
     propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
 }
 
-/* If the source region may never have had the local entry that `theirs` replaces, saves that local
- * entry as a conflict. */
+/* Call before the source region's entry `theirs` replaces our entry. Saves our entry as a conflict
+ * if we could not verify that the source ever had it. */
 static void keep_unverified_entry(struct region_sync *y, const struct entry *theirs)
 {
     const struct region_state *s = *y->state;
@@ -474,10 +475,11 @@ static bool visit_prune(void *context, const struct entry *e)
         struct entry next = replacement_entry(y, e);
         region_entry_encode(&next, sync_get_scratch_buffer(y));
         c->entries++;
-        /* The source lacks our value: either it deleted the value, or it never had it. It keeps a
-         * tombstone at least until all regions have confirmed the deleted value's record. If they
-         * have not, the source never had the value, which means an unnoticed fork. The value is
-         * then saved as a conflict. */
+        /* The source region lacks our value, so it has either deleted the value or never had it.
+         * After a deletion, the source keeps a tombstone at least until all regions have confirmed
+         * the record that wrote the value. So if that record is still unconfirmed, the source never
+         * had the value, and the histories have forked unnoticed. In that case, save the value as a
+         * conflict. */
         bool never_had = !e->fate && !entry_is_in_vector(e, &c->their_stable);
         propose_for(y, e, REGION_DO_ENTRY, never_had, buf_all(&y->bytes));
     }
@@ -503,9 +505,9 @@ static enum progress step_join(struct region_sync *y, struct comparison *c)
 
 /* ---- stepping ---- */
 
-/* Handles the source region's reply that our records from some writer differ from its own. If the
- * writer id is retired and the source's hash matches the one in the region table, our copy is the
- * wrong one. This then proposes to discard it. */
+/* Handles a reply which says that the source region and we have different records from one writer.
+ * Proposes to discard our records if they are known to be the wrong ones: the writer id is retired,
+ * and the source's chain hash matches the final hash in the region table. */
 static void abandon_branch(struct region_sync *y, uint32_t group)
 {
     const struct region_state *s = *y->state;

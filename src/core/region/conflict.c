@@ -142,7 +142,8 @@ static struct entry make_conflict(const struct region_state *s, uint32_t group,
                          s->command_ms ? s->command_ms : region_hlc_ms(s->last_hlc));
     jsonw_object_end(&w);
     buf_u8(&body, '\n');
-    if (lost->space == REGION_KEY) /* a user's value would expose the password hash */
+    /* Store values of keys only: a user entry contains the password hash. */
+    if (lost->space == REGION_KEY)
         buf_span(&body, lost->value);
     buf_close(&name);
     return (struct entry){ .key = conflict_key(stored, lost, arena),
@@ -178,9 +179,9 @@ static void add(struct region_state *s, uint32_t group, const struct entry *lost
         write.number = 0;
     }
     arena_open_small(&arena, s->alloc);
-    /* Keep a secret's destroyed versions out of the stored conflict. Skip this if the conflict
-     * comes from enforcing a revocation: that write has also marked as revoked the versions that
-     * the conflict must preserve. */
+    /* Erase a secret's destroyed versions before storing it as a conflict. Skip this if the
+     * conflict results from enforcing a revocation. The enforcing write has also marked as revoked
+     * the versions that the conflict must preserve, so they would be erased too. */
     if (!revoked)
         revocation_erase_destroyed_versions(s, &write, &arena);
     struct entry conflict = make_conflict(s, group, lost, &write, won, winner, why, &arena);

@@ -1,8 +1,11 @@
-/* Keeps tokens and certificates revoked when the record that revoked them is discarded.
+/* Keeps tokens and certificates revoked even if the replication record that revoked them is
+ * discarded.
  *
- * Each has a key in a denylist, which every region may write. The value is the time at which the
- * key is no longer needed. For a scheduled revocation, a space and its time follow. A comparison
- * leaves a discarded entry in place, and the region writes it again when the comparison ends. */
+ * Each revoked token or certificate has a key in a denylist, which every region may write. The
+ * key's value is "EXPIRY", the time at which the key is no longer needed. For a scheduled
+ * revocation it is "EXPIRY START", where START is when the revocation takes effect. Anti-entropy
+ * does not remove a denylist key whose record was discarded. Instead, this region writes the key
+ * again when anti-entropy ends. */
 #include "base/number.h"
 #include "base/text.h"
 #include "core/region/state_int.h"
@@ -25,7 +28,8 @@ bool region_denylist_value_is_needed(struct span lost, struct span current, int6
 bool denylist_keeps_entry(const struct region_state *s, const struct entry *here,
                           const struct entry *theirs)
 {
-    /* Expired entries are kept too. Only the home region deletes them, after checking its clock. */
+    /* Pass 0 as the current time, so that expired denylist entries are kept too. Only the home
+     * region deletes them, after checking its clock. */
     return s->denylist_rules && here->fate == FATE_REVIEW && here->space == REGION_KEY &&
            region_is_denylist_key(here->key) &&
            region_denylist_value_is_needed(here->value, theirs->value, 0);

@@ -148,8 +148,8 @@ int region_entry_compare(const struct region_state *s, const struct entry *a, co
 
 /* ---- writing ---- */
 
-/* Imports again every user that has this role, since a replicated user can arrive before its
- * roles. */
+/* Imports every user that has this role into the auth state again. This is needed because
+ * replication can deliver a user before the user's roles. */
 static void reimport_users_of_role(struct region_state *s, struct span role)
 {
     for (const struct non_kv_item *x = s->groups[AUTH_LIST].first; x; x = x->next) {

@@ -1,13 +1,16 @@
-/* Records forced moves of a home region, and computes a prefix's era, its range of version numbers
- * (era.h). A forced move is recorded as a takeover of a pseudo-prefix: the prefix followed by a NUL
- * byte. That way it is stored, replicated and undone like any other change of a home region. */
+/* Records forced moves of a home region, and computes which range of version numbers (era) a prefix
+ * uses; see era.h.
+ *
+ * A forced move is recorded by taking over as the home of a dummy prefix: the real prefix followed
+ * by a NUL byte. The existing code for changes of a home region then stores, replicates and undoes
+ * that entry. */
 #include "core/region/era.h"
 #include "core/region/state_int.h"
 
 enum {
     ERA_RANKS = REGIONS_MAX,
-    /* One command records at most this many home takeovers in order to raise a prefix's version
-     * range (era.h). */
+    /* A prefix is moved to a higher range of version numbers (era.h) by recording extra takeovers
+     * of its home. One command records at most this many. */
     ERA_TAKEOVERS_MAX = 1000,
     ERA_MAX = 90000000, /* keeps versions below 2^53, so that they are exact in JavaScript */
 };
@@ -80,13 +83,18 @@ static const struct region_rule *rule_with_eras(const struct regions *r, struct 
     return row < 0 || keys_rows[row].region == KEYS_REGION_HOME ? rule : NULL;
 }
 
-/* Computes the era, the number of the version range that the key's home region uses (era.h). It has
- * three inputs.
+/* Returns the era: the index of the range of version numbers that the key's home region uses
+ * (era.h). It is computed from three values.
  *
- * The number of home takeovers puts a new home above every earlier home whose writes it has,
- * because a write never arrives before the takeovers and the table that its writer knew. The region
- * table's version (epoch) keeps the era rising when an expelled region's takeovers are discarded.
- * The rank of the home's name separates two homes that do not know of each other. */
+ * The first is the number of home takeovers. It gives a new home a higher era than any earlier home
+ * whose writes it has received, because a write always arrives after the takeovers and the region
+ * table that its writer knew.
+ *
+ * The second is the region table's version. It keeps the era rising when an expelled region's
+ * takeovers are discarded.
+ *
+ * The third is the rank of the home's name among all region names. It gives different eras to two
+ * homes that do not know of each other. */
 int64_t regions_get_key_failover_epoch(const struct regions *r, struct span key)
 {
     uint8_t bytes[REGION_PREFIX_MAX];
@@ -129,9 +137,9 @@ static bool may_have_lost_writes(const struct region_table *t, struct span name,
     return false;
 }
 
-/* Only turns on separate version ranges (eras) for the prefix. If they are on already, a new range
- * has begun automatically: the data loss retired a writer id, which raised the region table's
- * version and with it the era. */
+/* It is enough to turn on separate version ranges (eras) for the prefix. If they are already on,
+ * the prefix is already in a new era. That is because the data loss retired a writer id, which
+ * raised the region table's version, and the era is computed from that version. */
 void failover_epoch_bump_after_data_loss(struct region_state *s, const struct region_rule *rule,
                                          struct span earlier_home, int64_t now_ms)
 {
@@ -145,9 +153,9 @@ void failover_epoch_bump_after_data_loss(struct region_state *s, const struct re
         start_eras(s, rule, now_ms);
 }
 
-/* Takes the version number from the current range (era). Neither branch of the fork has used that
- * range, because the switch to a new writer id raised the region table's version and with it the
- * era. */
+/* Gives `e` a version number from the current range (era), which neither branch of the fork has
+ * used. The range is new because the switch to a new writer id raised the region table's version,
+ * from which the era is computed. */
 void failover_epoch_renumber_forked_write(struct region_state *s, struct entry *e, int64_t now_ms)
 {
     const struct regions *r = s->table;
@@ -189,10 +197,11 @@ struct era_carry failover_epoch_save_for_rule_change(const struct region_state *
     return (struct era_carry){ arena_copy(arena, prefix), count_takeovers(s->table, prefix) };
 }
 
-/* Keeps a prefix's version numbers rising after its sharing rule was replaced. Their range (era.h)
- * is computed from the number of home takeovers, which a new rule resets to 0. So the region that
- * shares the prefix records `carry.takeovers` takeovers again, in the command that lets it write.
- * This works for regions on older releases too. */
+/* Keeps a prefix's version numbers rising after its sharing rule was replaced. The range of version
+ * numbers (era.h) depends on the count of home takeovers, and a new rule resets that count to 0. So
+ * the region that shares the prefix restores the count by recording `carry.takeovers` takeovers, in
+ * the same command that allows it to write. These are ordinary takeovers, so regions on older
+ * releases apply them too. */
 void failover_epoch_restore_saved(struct region_state *s, struct era_carry carry, int64_t now_ms)
 {
     const struct regions *r = s->table;

@@ -1,13 +1,14 @@
 /* era: keeps version numbers unique when two regions both act as the home of a prefix.
  *
- * That can happen after the home was moved by force, because the old home may still be writing.
- * From then on, each home region takes version numbers from a range of its own. The number of that
- * range is the era. A key's first write in an era jumps to the start of the range, and later writes
- * count up from there. Without a forced move the era is 0, and versions never jump.
+ * That can happen after the home was moved by force, because the old home may still be writing. So
+ * after a forced move, each home region takes version numbers from a range of its own. The index of
+ * that range is the era. A key's first write in an era jumps to the start of the range, and later
+ * writes count up from there. Without a forced move the era is 0, and versions never jump.
  *
- * A single home region can also reuse version numbers, so it records a forced move in two more
- * cases. If it wrote after a disk rollback, it does so when it replicates those writes again. If it
- * may have lost its last writes, as after a restore, it does so before it writes. */
+ * A single home region that has lost data could also reuse version numbers. To get a new range, it
+ * records a forced move although the home stays the same. If it wrote after a disk rollback, it
+ * records the move when it replicates those writes again. If it may have lost its last writes, as
+ * after a restore, it records the move before its next write. */
 #pragma once
 #include <stdint.h>
 #include "base/span.h"

@@ -9,8 +9,8 @@
 
 enum {
     COLLECT_MAX = 20000, /* the most tombstones that one command drops */
-    /* How long tombstones are kept for a removed region. Regions try to reach it for the same
-     * time. */
+    /* How long tombstones are kept in case a removed region returns. The remaining regions keep
+     * trying to reach the removed region for equally long. */
     HOLD_MS = 7 * 24 * 3600 * 1000,
     /* While a region is removed, up to this many tombstones per list are kept in case it returns.
      * The same limit applies separately to revocation markers. */

@@ -441,12 +441,14 @@ bool region_conflict_is_after_removal(const struct region_state *s, const struct
     if (!winning_secret_was_removed(s, c, revision))
         return false;
     find_removal(s->kv, c->key, removal);
-    /* A comparison removes a key without a time if the source has dropped the tombstone. */
+    /* The removal's time can be 0: anti-entropy does not know when a key was deleted if the source
+     * region has already dropped the tombstone. */
     int64_t removed_ms = removal[0] ? kv_updated_ms(removal[0]) : 0;
     return removed_ms ? removed_ms < c->recorded_ms : c->after_removal;
 }
 
-/* Erases from e the versions that are destroyed in `other`. With `all`, erases its others too. */
+/* Erases from the secret `e` the versions that are destroyed in `other`, another value of the same
+ * secret. If `all` is set, erases every version that `other` lists, destroyed or not. */
 static void erase_versions(struct entry *e, struct span other, bool all, struct arena *arena)
 {
     struct grants found;
@@ -471,7 +473,9 @@ struct span region_conflict_value_to_restore(const struct region_state *s,
         erase_versions(&e, kv_value(now), false, arena);
     if (!s || !winning_secret_was_removed(s, c, revision))
         return e.value;
-    /* Keep the losing write's own versions unless the remover could have reviewed the conflict. */
+    /* The secret has been removed. If the conflict was recorded first, the user who removed the
+     * secret could have reviewed it, so erase all versions. Otherwise erase only the versions that
+     * the removed secret had, and keep those that exist only in the losing write. */
     find_removal(s->kv, c->key, removal);
     if (c->recorded_ms && !region_conflict_is_after_removal(s, c, revision))
         erase_versions(&e, c->value, true, arena);
@@ -480,9 +484,9 @@ struct span region_conflict_value_to_restore(const struct region_state *s,
     return e.value;
 }
 
-/* Returns true for every lost value of a credential or policy, because we cannot tell whether
- * access has been revoked since. A deletion's tombstone may be gone, and a policy's text does not
- * show whether an edit reduced access. */
+/* For a credential or policy, any losing value is assumed to undo a revocation, because we cannot
+ * tell whether access was revoked after that write. A deletion's tombstone may be gone, and a
+ * policy's text does not show whether an edit reduced access. */
 bool region_restore_may_undo_revocation(const struct region_conflict *c)
 {
     int row = row_of(c->space, c->key);

@@ -25,8 +25,8 @@ static void collect(void *context, uint64_t id, bool revoked, struct span replac
         map_set(&r->ids, id, copy);
 }
 
-/* True if the revocations of the write from `before` to `after` turn `other` into `wanted`. NULL
- * stands for a deleted key. */
+/* Finds the grants that a write from `before` to `after` revokes, and removes them from the value
+ * `other`. Returns true if the result equals `wanted`. NULL stands for a deleted key. */
 static bool merges(struct span key, const char *before, const char *after, const char *other,
                    const char *wanted)
 {

@@ -22,9 +22,9 @@ bool keyring_save_keys_of_losing_write(struct region_state *s, const struct entr
         !regions_are_all_upgraded(s->table))
         return false;
     if (span_starts(lost->key, SPAN(KEYRING_KEPT))) {
-        /* The losing write is itself an archived encryption key. If there is a winner, two regions
-         * archived the same key and nothing is lost. If there is none, the write was discarded, so
-         * archive the key again. */
+        /* The losing write is itself an archived encryption key. If `won` exists, two regions
+         * archived the same key and nothing is lost. Otherwise the write was discarded without a
+         * replacement, so archive the key again. */
         struct span rest = span_from(lost->key, strlen(KEYRING_KEPT));
         struct keyring_entry again = { ARENA_JOIN(&s->out, SPAN(KEYRING_NEW), rest), lost->value };
         if (won->there == THERE_NOTHING)
@@ -38,8 +38,9 @@ bool keyring_save_keys_of_losing_write(struct region_state *s, const struct entr
     return loss.only_keys;
 }
 
-/* Saves the old transit key as a conflict whether or not its destroyed versions were ever used.
- * Encryption requests are not replicated, so we cannot know what another region has encrypted. */
+/* Saves the old transit key as a conflict, in case another region has encrypted data with the
+ * destroyed versions. We cannot check whether it has, because encryption requests are not
+ * replicated. */
 void keyring_retain_destroyed_versions(struct region_state *s, const struct entry *here,
                                        const struct entry *next)
 {

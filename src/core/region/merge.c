@@ -1,8 +1,9 @@
 /* Executes the log commands of an anti-entropy comparison, which merge another region's entries
  * into this region.
  *
- * The group's streams are paused meanwhile. Otherwise a record could resurrect a key whose deletion
- * the comparison then skips. */
+ * No replication records of the group are applied during a comparison. Otherwise a record could
+ * recreate a deleted key, and the comparison would then skip the later record that deletes the
+ * key. */
 #include "core/region/reshare.h"
 
 /* ---- heads: a region's positions in a group's streams ---- */
@@ -162,8 +163,9 @@ enum err anti_entropy_finish_merge(struct region_state *s, const struct region_c
 
 /* ---- entries ---- */
 
-/* True if the local entry must yield to the source region's: it was discarded after a fork, or this
- * region wrote it as a local key before it knew that the prefix is shared. */
+/* True if anti-entropy must replace our entry `here` with the source region's entry. That is the
+ * case if `here` was discarded after a fork, or was written as a local key before this region knew
+ * that its prefix is shared. */
 bool anti_entropy_must_discard_entry(const struct region_state *s, uint32_t group,
                                      const struct entry *here)
 {
@@ -187,12 +189,13 @@ static bool valid_before(const struct region_state *s, struct span key, int64_t 
     return false;
 }
 
-/* Looks for the overwritten value among the entries saved by hidden.c, and then in the key's stored
- * history.
+/* Looks for the value that `here` overwrote, first among the entries saved by hidden.c and then in
+ * the key's stored history.
  *
- * The history is usable only if its newest version is `here`. That is not certain, because deleting
- * an already deleted key stores no version, so time and author are compared. Older deletions in the
- * history have no replication timestamp, and are assumed to be valid. */
+ * The history is used only if its newest version is `here`, which is checked by comparing time and
+ * author. `here` can be missing from the history, because deleting an already deleted key stores no
+ * version. Older deletions in the history have no replication timestamp, and are assumed not to
+ * have been discarded. */
 bool anti_entropy_find_overwritten_value(const struct region_state *s, const struct entry *here,
                                          struct entry *out)
 {

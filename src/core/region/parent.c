@@ -19,7 +19,7 @@ enum naming { IN_KEY, IN_VALUE, IN_RECORD, BUILT_IN };
 static const struct place {
     const char *prefix;
     enum naming naming;
-    const char *store; /* for BUILT_IN */
+    const char *store; /* the mount's storage name, if `naming` is BUILT_IN */
 } places[] = {
     { MOUNT_STORES, IN_KEY, NULL },
     { MOUNT_RECORDS, IN_RECORD, NULL },

@@ -5,7 +5,8 @@
 
 enum {
     SILENT_MS = 3000, /* a region that is silent for longer is not expected to vote */
-    LINGER_MAX_MS = REGION_FRESH_MS + 100, /* includes a margin for clock drift */
+    /* Maximum wait for more votes after a majority; 100 ms covers clock drift. */
+    LINGER_MAX_MS = REGION_FRESH_MS + 100,
 };
 
 enum phase { BEGINS, CATCHES_UP, RUNS, CONFIRMS, FAILED };
@@ -31,7 +32,8 @@ struct region_quorum {
      * reached them. */
     struct span heads;
     int64_t reached_ms;
-    struct ballot ballots[REGIONS_MAX]; /* indexed by position in this epoch's table */
+    /* One per region, indexed like version `epoch` of the region table. */
+    struct ballot ballots[REGIONS_MAX];
 };
 
 /* ---- heads: origin, number and chain hash of the last record of each stream ---- */
@@ -177,7 +179,8 @@ static uint64_t sum_home_generations(const struct region_state *s, uint32_t grou
     return sum;
 }
 
-/* Returns true if the region's vote counts. Polls it again if it has reconnected. */
+/* Returns true if the named region's vote counts towards the majority. If the region has not
+ * answered, sends it the vote request, once per connection. */
 static bool counts(struct region_quorum *q, struct ballot *b, struct span name)
 {
     uint64_t line = b->answered || b->counts ? 0 : q->voters.line(q->voters.context, name);
@@ -256,7 +259,8 @@ bool region_quorum_takeover_is_confirmed(struct region_sync *y, uint32_t group)
                      !lacks_takeover(s, group, &p->groups[group].heads.applied) &&
                      region_has_applied_vector(s, group, &p->groups[group].heads.applied);
     }
-    return 2 * confirmed >= all; /* every majority includes one of these regions */
+    /* Half of the regions is enough, because it overlaps every majority. */
+    return 2 * confirmed >= all;
 }
 
 static bool may_run_early(const struct region_quorum *q, int64_t now_ms)
@@ -327,9 +331,10 @@ static void begin_confirm_round(struct region_quorum *q, int64_t now_ms)
 /* Starts the next round after the request has run. Normally that round waits for a majority of
  * regions to confirm.
  *
- * A request that ran without catching up (`early`) must catch up now, unless it wrote a replication
- * record. Confirming that new record is enough: a remote member that has applied it has also
- * applied everything that its region committed earlier. */
+ * If the request ran without catching up first (`early`), this member must catch up now. The
+ * exception is a request that wrote a replication record, for which the confirmation round is
+ * enough. A member of another region that has applied the new record has also applied everything
+ * that its own region committed earlier. */
 void region_quorum_on_request_executed(struct region_quorum *q, bool whole, int64_t now_ms)
 {
     const struct region_state *s = *q->y->state;

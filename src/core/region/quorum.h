@@ -76,8 +76,9 @@ bool region_quorum_skipped_catch_up(const struct region_quorum *q);
 void region_quorum_on_vote(struct region_quorum *q, struct span from, uint64_t id,
                            struct span heads);
 
-/* True if this region has every GLOBAL_QUORUM write that an earlier home of its prefixes in the
- * group has acknowledged or can still acknowledge. */
+/* Checks this region's takeovers as the home of prefixes in the group. Returns true once it has
+ * every GLOBAL_QUORUM write that the previous home regions have acknowledged, or can still
+ * acknowledge. */
 bool region_quorum_takeover_is_confirmed(struct region_sync *y, uint32_t group);
 
 /* True if a write of this request may have been discarded and stored as a conflict. That happens if

@@ -4,8 +4,11 @@
 #include "core/region/reshare.h"
 #include "core/region/state_int.h"
 
-/* A home region cannot enforce revocations during a restamp, and its restamped writes would seem to
- * have been made with knowledge of them. They arrive in the comparison that follows instead. */
+/* True if the record `r` must not be applied yet, because it contains a revocation and this home
+ * region is correcting the timestamps of its writes (restamp.c). The region cannot enforce
+ * revocations meanwhile. Also, its corrected writes would wrongly appear to have been made with
+ * knowledge of the revocation. Anti-entropy delivers the revocation after the correction
+ * instead. */
 static bool must_follow_restamp(const struct region_state *s, const struct region_record *r)
 {
     if (!s->table->renewing || !span_equal(region_get_key_placement(s->table, REGION_OWN_RULE).home,

@@ -38,7 +38,8 @@ struct region_vector {
 
 enum { REGION_VECTOR_MAX = 4096 }; /* maximum number of writers in a version vector */
 
-uint64_t region_vector_get(const struct region_vector *v, uint64_t origin); /* 0 if absent */
+/* Returns the writer's record number, or 0 if the vector lacks the writer. */
+uint64_t region_vector_get(const struct region_vector *v, uint64_t origin);
 /*
  * Sets a writer's record number in the version vector; 0 removes the writer. The vector must have
  * been zeroed or built by this function.
@@ -79,7 +80,7 @@ enum region_op_kind {
     REGION_OP_USER = 3,
     REGION_OP_ROLE = 4,
     REGION_OP_HAND = 5,   /* the home region hands a prefix over and stops writing to it */
-    REGION_OP_HOME = 6,   /* the writer is the home of a prefix from now on */
+    REGION_OP_HOME = 6,   /* the writing region becomes the home of a prefix */
     REGION_OP_ORIGIN = 7, /* the writing region has switched to a new writer id */
     REGION_OP_KINDS,
     REGION_OP_PART = 16, /* a part of a CRDT value; its name begins with the key */
@@ -106,15 +107,16 @@ struct region_op {
     union {
         struct {
             struct span key;
-            uint8_t type;    /* enum kv_type */
+            uint8_t type;    /* the value's type (enum kv_type) */
             int64_t number;  /* the key's version in the REST API (kv_cumulative_version) */
             int64_t version; /* the key's version in the etcd API */
             struct span value;
         } put; /* for REGION_OP_PUT; REGION_OP_DELETE uses only the key */
         struct {
             struct span name;
-            struct span all; /* as exported by core/auth; empty if deleted */
-        } auth;              /* for REGION_OP_USER, REGION_OP_ROLE and REGION_OP_PART */
+            /* The encoded user, role (both from core/auth) or CRDT part; empty if deleted. */
+            struct span all;
+        } auth; /* for REGION_OP_USER, REGION_OP_ROLE and REGION_OP_PART */
         struct {
             struct span region; /* the writer's region name */
             uint64_t old;       /* the region's previous writer id */
@@ -122,8 +124,9 @@ struct region_op {
             uint64_t chain;     /* cumulative hash of the previous id's records up to `common` */
             const struct region_held *homes;
             size_t n_homes;
-        } origin;         /* for REGION_OP_ORIGIN */
-        struct span body; /* for REGION_OP_HAND, REGION_OP_HOME (table.h) and unknown kinds */
+        } origin; /* for REGION_OP_ORIGIN */
+        /* The encoded body of REGION_OP_HAND, REGION_OP_HOME (table.h) or an unknown kind. */
+        struct span body;
     };
 };
 
@@ -132,7 +135,9 @@ struct region_record {
     uint64_t number; /* sequence number, starting at 1 */
     uint64_t epoch;  /* epoch of the writer's region table */
     uint64_t hlc;
-    struct region_vector deps; /* changes in the writer's vector since its previous record */
+    /* Dependencies: the items of the writer's version vector that have changed since its previous
+     * record. */
+    struct region_vector deps;
     /* True if the writing region was in the middle of anti-entropy, and so had only some of the
      * writes that it was copying. `deps` then covers every record that it may have read, and
      * `applied` only those that it certainly had. */
@@ -211,7 +216,7 @@ enum region_outcome {
     REGION_KIND,  /* the record has an op from a newer release, so replication stops here */
     REGION_CHAIN, /* the hash of the writer's earlier records differs from the local hash */
     REGION_ENDED, /* the writer id is retired, or its region is not in the group */
-    REGION_OWN,   /* this region lacks its own record: its disk was rolled back */
+    REGION_OWN,   /* we wrote this record but no longer have it, so our disk was rolled back */
     REGION_BUSY,  /* this region is running anti-entropy or switching its writer id */
     REGION_OUTCOMES
 };
@@ -228,8 +233,9 @@ uint64_t region_dependency_record_number(const struct region_state *s, uint32_t 
 uint64_t region_count_lost_records(const struct region_state *s, uint32_t group,
                                    const struct region_vector *v);
 
-/* A record may be timestamped this far in the future. region_clock_skew_wait_ms returns how long a
- * record must wait before it may enter the log, or 0. */
+/* A record's timestamp may be at most REGION_AHEAD_MS ahead of the local clock. A record that is
+ * further ahead must wait before it enters the log. region_clock_skew_wait_ms returns the time to
+ * wait, or 0. */
 enum { REGION_AHEAD_MS = 2000 };
 int64_t region_clock_skew_wait_ms(const struct region_state *s, uint64_t hlc, int64_t wall_ms);
 
@@ -262,8 +268,9 @@ struct region_counts { /* counted since this state was opened or loaded */
 };
 struct region_counts region_get_stats(const struct region_state *s);
 
-/* Request ids are remembered within these limits. region_find_request_revision returns the local
- * revision of the write with the given id, or 0 if the id is unknown. */
+/* The request ids of writes are remembered for REGION_REQUEST_MS, up to REGION_REQUESTS_MAX of
+ * them. region_find_request_revision returns the local revision of the write with the given id, or
+ * 0 if the id is unknown. */
 enum { REGION_REQUEST_MS = 600000, REGION_REQUESTS_MAX = 100000 };
 int64_t region_find_request_revision(const struct region_state *s, const uint8_t *id);
 
@@ -304,11 +311,11 @@ struct region_conflict {
     uint32_t group;
     struct span why; /* "concurrent", "moved", "expelled", "repair", "revoked" */
     struct region_writer lost, won;
-    uint8_t type;      /* enum kv_type */
+    uint8_t type;      /* the losing value's type (enum kv_type) */
     struct span value; /* the losing value */
     /* For a secret: when the conflict was recorded, or 0 before cluster version 21. */
     int64_t recorded_ms;
-    bool after_removal; /* region_conflict_is_after_removal was true at some time */
+    bool after_removal; /* saves an earlier true result of region_conflict_is_after_removal */
 };
 /* Decodes the value of a conflict key. Spans point into it or the arena. May return ERR_CORRUPT. */
 enum err region_conflict_decode(struct span bytes, struct arena *arena,
@@ -321,8 +328,9 @@ struct span region_conflict_value_to_restore(const struct region_state *s,
                                              const struct region_conflict *c, int64_t revision,
                                              struct arena *arena);
 
-/* True if the conflict's secret was removed before the conflict was recorded, and the removal
- * arrived afterwards. Store the result as `after_removal`, since compaction drops the evidence. */
+/* True if the secret was removed before the conflict `c` was recorded, but the removal reached this
+ * region only afterwards. The caller should save the result in c->after_removal, because compaction
+ * drops the tombstone from which it is computed. */
 bool region_conflict_is_after_removal(const struct region_state *s, const struct region_conflict *c,
                                       int64_t revision);
 
@@ -332,7 +340,9 @@ bool region_restore_may_undo_revocation(const struct region_conflict *c);
 
 /* True for the key of a revoked token or mesh certificate (denylist.c). */
 bool region_is_denylist_key(struct span key);
-/* True if such a key's value `lost` revokes more than `current`, which may be empty. */
+/* Compares two values of a denylist key. Returns true if `lost` has not expired and revokes more
+ * than `current`: either `current` is empty, or it only schedules a revocation that `lost` makes
+ * immediate. */
 bool region_denylist_value_is_needed(struct span lost, struct span current, int64_t now_ms);
 
 /* True for the key of a revocation marker: an internal tombstone that replicates a revocation

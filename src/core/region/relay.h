@@ -1,10 +1,10 @@
 /* relay: chooses the region that a leader receives a stream from, and when to propose a record.
  *
- * A stream is the sequence of replication records of one writer. It comes from the first hub that
- * responds, or else from the region that writes it. A hub receives only from hubs before it in the
- * list, so hubs never wait for each other. If a third region has been ahead on the stream for a
- * second, the stream comes from that region for a while. Pure.
- */
+ * A stream is the sequence of replication records of one writer. Hubs are regions that are
+ * configured to pass streams on. A stream comes from the first listed hub that responds, or else
+ * from the region that writes it. A hub receives only from hubs before it in the list, so hubs
+ * never wait for each other. If some other region has had more of the stream's records than we do
+ * for a second, that region becomes the source for a while. Pure. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>

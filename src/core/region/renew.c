@@ -209,9 +209,9 @@ static void end_group(struct region_sync *y, struct bisection *b)
     e->common = (struct tail){ b->common, e->last.chain };
     e->uncertain = b->high > b->common ? b->high : 0;
     /* After a fork, discarded users, roles and credentials are not replicated again (reissue.c), so
-     * the group must be flagged as still having discarded entries. Any nonzero `uncertain` sets
-     * that flag. Use 1, because `uncertain` is a record number and 1 affects only the first
-     * record. */
+     * the group must stay flagged as having discarded entries. Any nonzero `uncertain` sets that
+     * flag. But it also marks the records up to that number as uncertain, so use the smallest
+     * value, 1. */
     if (!e->uncertain && b->group == AUTH_GROUP && t->renewing == REGION_END_FORKED &&
         regions_are_all_upgraded(t))
         e->uncertain = 1;

@@ -34,9 +34,10 @@ bool region_key_was_local_before_sharing(const struct region_state *s, const str
     if (!s->failover_rules || e->fate != FATE_UNSTAMPED || e->space != REGION_KEY ||
         e->there != THERE_VALUE || keys_is_reserved(e->key))
         return false;
-    /* A key without a replication timestamp was local. A key with one may have been local too,
-     * because keys keep their timestamps when sharing ends. If the prefix is later shared again,
-     * only the keys of the region that shares it (`founder`) are replicated. */
+    /* A key without a replication timestamp was local. A key can also be local and still have a
+     * timestamp from an earlier period in which its prefix was shared. When such a prefix is shared
+     * again, only the keys of the region that shares it (`founder`) are replicated. The other
+     * regions' keys count as local. */
     const struct region_rule *rule = region_entry_find_prefix_rule(s, e);
     return rule &&
            (!e->hlc || rule->type ||
@@ -72,8 +73,9 @@ bool region_copy_is_redundant(const struct region_state *s, const struct entry *
     const struct region_rule *rule = region_entry_find_prefix_rule(s, lost);
     if (is_copy(s, rule, lost))
         return won->there && won->hlc > lost->hlc;
-    /* The rule may have changed again while this region was removed. Its heir had then finished the
-     * copy. */
+    /* `lost` may be a copy made for an earlier rule, if the rule changed again while this region
+     * was removed. In that case, the earlier rule's fallback region (`heir`) has finished copying
+     * the prefix. */
     const struct region_table *former = &s->table->former.table;
     const struct region_rule *was = rule ? region_get_prefix_rule(former, rule->prefix) : NULL;
     return was && is_copy(s, was, lost) && region_find(former, was->heir) >= 0 &&
@@ -120,8 +122,9 @@ uint64_t region_last_confirmed_cut(const struct region_state *s)
     return (next ? next : state_table(s))->cut;
 }
 
-/* Every region confirms a rule change, so a region that does not remember one has a reverted disk.
- * It must stop writing now, or it could copy its outdated keys before the fork is noticed. */
+/* Stops writes to shared keys if the table has a rule change that this region does not remember
+ * confirming. Every region confirms every rule change, so our disk must have been rolled back. If
+ * we kept writing, we could replicate outdated keys before the fork is noticed. */
 void region_detect_forgotten_rule_change(struct region_state *s, uint64_t confirmed, int64_t now_ms)
 {
     const struct region_table *t = state_table(s);
@@ -131,8 +134,10 @@ void region_detect_forgotten_rule_change(struct region_state *s, uint64_t confir
             region_table_freeze_writes(s->table, REGION_END_FORKED, now_ms);
 }
 
-/* True if this region was restored or reverted, and the rule's founder has not failed since. A key
- * that the founder did not copy was then deleted after our backup was taken. */
+/* True if this region was restored from a backup or had a disk rollback, and the region that
+ * replicates the prefix's existing keys (rule->founder) has not failed since. The founder's data is
+ * then newer than ours. So if we have a key that the founder did not send, the key has been
+ * deleted. */
 static bool founder_has_newer_keys(const struct region_state *s, const struct region_rule *rule)
 {
     const struct region_table *t = state_table(s);
@@ -181,10 +186,12 @@ bool region_sync_encode_restore_marker(struct region_sync *y, struct buf *out)
 /* True if the region table shows no failure since `backup` was taken, except this region's restore
  * from it.
  *
- * In that case, restored local keys below a prefix that was shared after the backup are safe to
- * replace. This region must have agreed to the sharing, which it does only if it has no keys there
- * or replicates them itself. Other regions' failures count only if the prefix's rule was replaced,
- * because the failed region may then have had the only copy. */
+ * If so, restored local keys can safely be replaced when their prefix was shared after the backup.
+ * This region must have agreed to share the prefix, so by then it had either deleted those keys or
+ * replicated them itself.
+ *
+ * A failure of another region matters only if the prefix's rule was replaced, because the failed
+ * region may then have had the only copy of the keys. */
 static bool restore_is_only_failure(const struct region_state *s, struct backup_note backup,
                                     const struct region_rule *rule)
 {

@@ -12,7 +12,8 @@ bool region_key_was_local_before_sharing(const struct region_state *s, const str
  * never be sent to other regions, and never be removed here. */
 bool region_entry_is_orphaned(const struct region_state *s, const struct entry *e);
 
-/* True from cluster version 22, which handles the failure of a region while a prefix is copied. */
+/* True from cluster version 22 on. That version can recover if a region fails while a prefix's keys
+ * are being copied after a change of its sharing rule. */
 static inline bool region_has_copy_recovery(const struct region_state *s)
 {
     return s->denylist_rules;
@@ -21,7 +22,8 @@ static inline bool region_has_copy_recovery(const struct region_state *s)
  * and the other regions have the same or a later write. */
 bool region_copy_is_redundant(const struct region_state *s, const struct entry *lost,
                               const struct entry *won);
-/* True if `copy` was made from an older value than `here`, as happens if it comes from a backup. */
+/* True if `copy`, an entry that was replicated again after its prefix's rule changed, has an older
+ * value than our entry `here`. That happens if the sending region was restored from a backup. */
 bool region_copy_is_outdated(const struct region_state *s, const struct entry *copy,
                              const struct entry *here);
 /* True if the prefix's copy was handed over, and may come from a backup all the same. The table
@@ -30,7 +32,9 @@ bool region_copy_is_doubtful(const struct region_state *s, const struct region_r
 /* Returns the timestamp of the last rule change that this region has confirmed, or UINT64_MAX if
  * the region is not in the table. */
 uint64_t region_last_confirmed_cut(const struct region_state *s);
-/* Call when a new table takes effect, with the earlier result of region_last_confirmed_cut. */
+/* Stops writes to shared keys if the region table has a rule change that this region has forgotten
+ * through a disk rollback. Call when a new table takes effect. `confirmed` is what
+ * region_last_confirmed_cut returned under the previous table. */
 void region_detect_forgotten_rule_change(struct region_state *s, uint64_t confirmed,
                                          int64_t now_ms);
 

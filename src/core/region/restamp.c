@@ -51,9 +51,10 @@ static bool is_caught_up(const struct region_sync *y, int64_t since_ms)
     return true;
 }
 
-/* True if region_sync_max_replicated_hlc covers every surviving record that our writes had seen.
- * `endings` gives our own last surviving record in each group. With `fresh`, each region has sent a
- * heartbeat since we stopped writing, which covers its own records. */
+/* True if region_sync_max_replicated_hlc is at least the timestamp of every record that we have
+ * applied and will keep. `endings` gives the last of our own records that is kept in each group.
+ * `fresh` means that every region has sent a heartbeat since we stopped writing. A heartbeat
+ * accounts for its sender's own records, so those need no check. */
 static bool floor_is_complete(const struct region_sync *y, const struct ending *endings, bool fresh)
 {
     const struct region_state *s = *y->state;
@@ -74,7 +75,9 @@ static bool floor_is_complete(const struct region_sync *y, const struct ending *
 
 bool restamp_is_ready(struct region_sync *y, const struct ending *endings, uint64_t *valid_hlc)
 {
-    enum { PATIENCE_MS = 10000 }; /* records that only a comparison can bring never arrive */
+    /* The wait needs a timeout, because some missing records can arrive only through a later
+     * anti-entropy run. */
+    enum { PATIENCE_MS = 10000 };
     const struct region_state *s = *y->state;
     struct restamp *r = &y->restamp;
     if (r->version != s->table->version) {
@@ -187,9 +190,11 @@ bool restamp_entry(struct region_state *s, uint32_t group, struct entry *e, uint
     }
     hlc = next_timestamp(s->table, e->hlc, hlc);
     if (region_find_overwritten_entry(s, e, &rival)) {
-        /* A write that was made after the clock was corrected has its true time in time_ms. */
+        /* Check whether our write really is later than `rival`, the write that it defeated.
+         * e->time_ms is reliable if our write was made after the clock was corrected. */
         bool is_later = e->time_ms <= now_ms && e->time_ms > region_hlc_ms(rival.hlc);
-        /* Reserved keys never yield, because the write may be a logout. */
+        /* Otherwise `rival` wins, and our write becomes a conflict. But our write to a reserved key
+         * is always kept, because it may be a logout. */
         if (!is_later && e->space == REGION_KEY && !keys_is_reserved(e->key)) {
             region_entry_store(s, group, &rival);
             conflict_remove(s, &rival);

@@ -1,9 +1,10 @@
 /* Finds the changes that reduce a Vault record's access, and reapplies them to concurrent versions
  * of the record (restriction.h).
  *
- * Each field has a function that reapplies the restricting part of a change to any value. A write
- * restricts the field if that function alters the field's old value. These functions are part of
- * the state machine, so changing their table requires a new cluster version. */
+ * Each field has a repeat_* function, which applies only the access-reducing part of a change to a
+ * given value. The same function detects restrictions: a write reduces access if applying the
+ * function to the field's old value changes that value. These functions are part of the state
+ * machine, so changing the table of fields requires a new cluster version. */
 #include "core/region/restriction.h"
 #include "base/format.h"
 #include "base/siphash.h"
@@ -35,10 +36,11 @@ struct field {
     const char *name;
     rule *repeat;
     const char *nothing; /* for a list that must not be empty: an item that allows nothing */
-    const char *partner; /* pairs "allowed_policies" with "allowed_policies_glob" */
-    int64_t zero;        /* for a numeric field: the value that 0 stands for */
-    const char *strict;  /* for a field with fixed choices: the stricter value */
-    const char *unset;   /* for a field with fixed choices: the default value */
+    /* For "allowed_policies" and "allowed_policies_glob": the other field's name. */
+    const char *partner;
+    int64_t zero;       /* for a numeric field: the value that 0 stands for */
+    const char *strict; /* for a field with fixed choices: the stricter value */
+    const char *unset;  /* for a field with fixed choices: the default value */
     enum record_kind of;
 };
 
@@ -140,8 +142,8 @@ static json_t *repeat_allowed(const struct change *c, json_t *current)
     return kept;
 }
 
-/* Like repeat_allowed, but for a list in which empty means "no restriction", such as
- * token_bound_cidrs. */
+/* Reapplies a change to an allowlist that allows everything when it is empty, such as
+ * token_bound_cidrs. A change that empties the list restricts nothing, and is ignored. */
 static json_t *repeat_bound(const struct change *c, json_t *current)
 {
     return json_array_size(c->new) ? repeat_allowed(c, current) : json_incref(current);
@@ -194,8 +196,8 @@ static json_t *repeat_claim(const struct change *c, const char *name, json_t *cu
     return out;
 }
 
-/* Reapplies a change to the required claims. An unlisted claim may have any value, and a claim with
- * an empty list matches no value. */
+/* Applies the change `c` to `current`, another version of the JWT claims that a login must have. An
+ * unlisted claim may have any value, and a claim with an empty list matches no value. */
 static json_t *repeat_claims(const struct change *c, json_t *current)
 {
     json_t *all = json_is_object(current) ? json_copy(current) : json_object(), *wanted;
@@ -213,7 +215,8 @@ static json_t *repeat_claims(const struct change *c, json_t *current)
     return json_incref(current);
 }
 
-/* Reapplies removed and changed fields to an object in which each field grants access. */
+/* Applies the change `c` to `current`, a JSON object in which each field grants access. Only
+ * removed and changed fields are applied, because an added field would grant more access. */
 static json_t *repeat_members(const struct change *c, json_t *current)
 {
     json_t *all = json_copy(current), *old;
@@ -343,7 +346,7 @@ static const struct field fields[] = {
     { "disable_iss_validation", repeat_choice, .strict = "false", .unset = "true" },
     { "pem_keys", repeat_bound, .nothing = "(none)" },
 
-    /* from cluster version 18 on */
+    /* The following fields are tracked from cluster version 18 on. */
     { "token_type", .repeat = repeat_replaced },
     { "path_suffix", .repeat = repeat_replaced },
     { "user_claim", .repeat = repeat_replaced },

@@ -24,8 +24,8 @@ bool acl_restriction_applies_to_key(const struct region_state *s, struct span ke
  * Returns an empty span if it does not reduce access. */
 struct span acl_restriction_from_write(const struct region_state *s, const struct entry *before,
                                        const struct entry *after, struct arena *arena);
-/* A revocation marker's key can end with either a new password hash or a restriction. Returns true
- * if `text`, that ending in a marker for `e`, is a restriction. */
+/* True if `text`, the last part of the key of a revocation marker for `e`, holds a restriction. In
+ * other markers, that part can hold a new password hash. */
 bool revocation_marker_has_restriction(const struct region_state *s, const struct entry *e,
                                        struct span text);
 /* Applies the restriction to e's value, and returns true if that changed it. */

@@ -4,8 +4,9 @@
 #include "base/format.h"
 #include "wire/json/json.h"
 
-/* One home changed a record from `before` to `after`, and another one wrote `other`. The records
- * are the members of a JSON object, with ' for ". */
+/* A test case: one home region changed a record from `before` to `after`, while another wrote
+ * `other`. `wanted` is the expected result of the merge. Each record is a JSON object without its
+ * braces, in which single quotes stand for double quotes. */
 struct merge {
     const char *before, *after, *other, *wanted;
 };
@@ -54,7 +55,8 @@ static bool merges(const char *before, const char *after, const char *other, con
                      &(struct merge){ before, after, other, wanted });
 }
 
-/* True if the change reaches a record that the other home left as it was. */
+/* True if reapplying the change from `before` to `after` to an unchanged copy of `before` gives
+ * `after`. */
 static bool wins(const char *before, const char *after)
 {
     return merges(before, after, before, after);
@@ -114,7 +116,8 @@ TEST(region_restriction_compares_claims_by_value)
                   CLAIMS("'a':[{'y':[2],'x':1},-0.0,1,'1']"), CLAIMS("'a':[1,'1']")));
 }
 
-/* Comparing each pair of items would take many minutes. */
+/* Merging two very long lists must be fast. A quadratic algorithm would make this test take many
+ * minutes. */
 TEST(region_restriction_long_lists)
 {
     enum { ITEMS = 50000 };

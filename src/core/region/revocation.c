@@ -198,8 +198,9 @@ static void on_grant_changed(void *context, uint64_t id, bool revoked, struct sp
  * marker's id is the write's timestamp, big-endian, so that markers sort in write order. They are
  * applied and replicated again in that order.
  *
- * A write that relaxes an earlier restriction adds a REGRANTED marker, but keeps the earlier
- * marker. Its other fields must still be enforced if this region is expelled. */
+ * A write that relaxes an earlier restriction adds a REGRANTED marker. The earlier marker is kept,
+ * because it may also restrict other fields, which must stay restricted if this region is
+ * expelled. */
 static void note_restrictions(struct region_state *s, const struct entry *before,
                               const struct entry *after, struct arena *arena)
 {
@@ -315,13 +316,14 @@ static bool was_unseen(const struct region_state *s, const struct entry *e,
            !entry_is_in_vector(marker, region_vector_seen_by_writer(s, AUTH_GROUP, e->origin));
 }
 
-/* True if the revocation `marker` must be enforced on `e`, because `e` was written without
- * knowledge of it.
+/* True if the revocation `marker` must be enforced on `e`, because the writer of `e` did not know
+ * of the revocation.
  *
- * The writer's version vector alone cannot prove knowledge. It may date from a later write, or
- * include records that were still being copied. So we also require a REGRANTED marker, which a
- * writer leaves when it knowingly restores a revoked grant. The exception is a revocation that all
- * regions have: the writer may already have dropped its marker, so the vector is trusted. */
+ * The writer's version vector alone cannot prove that the writer knew. The vector may date from a
+ * later write, or include records that were still being copied. So we also require a REGRANTED
+ * marker, which a writer leaves when it knowingly restores a revoked grant. Once all regions have
+ * the revocation, the vector alone is trusted: the writer may have dropped the revocation marker,
+ * and would then leave no REGRANTED marker. */
 static bool applies(const struct region_state *s, const struct entry *e, const struct entry *marker,
                     uint64_t grant, const struct region_vector *before)
 {
@@ -412,7 +414,8 @@ static void reserve_policy_name(struct region_state *s, const struct entry *dele
                         &(struct region_write_info){ e.time_ms, e.author, SPAN_NONE });
 }
 
-/* Writes `next` over `lost` as a write of this region. */
+/* Replaces the entry `lost` with `next`, and replicates that as a new write of this region. The
+ * write gets the time and author of the revocation `cause`. */
 static void overwrite(struct region_state *s, const struct entry *lost, struct entry *next,
                       const struct entry *cause)
 {
@@ -446,7 +449,8 @@ static bool is_removed_secret(const struct region_state *s, const struct entry *
 
 /* Removes from `e` all access that a revocation marker revokes. If anything was removed, returns
  * true and sets *cause to the newest such marker. Markers that were discarded when a region was
- * expelled count only if `foresee` is set, which anticipates that they will be replicated again. */
+ * expelled are normally ignored. Set `foresee` to apply them too, as if they had already been
+ * replicated again. */
 static bool remove_revoked(const struct region_state *s, struct entry *e,
                            const struct region_vector *before, bool foresee, struct arena *arena,
                            struct entry *cause)
@@ -558,8 +562,8 @@ static void enforce_on_entry(struct region_state *s, uint8_t space, struct span 
     if (is_secret(&e))
         lost.value = next.value;
     bool orphan = is_orphan(s, &e, before, &cause);
-    /* The key may itself stand for a Vault mount or AppRole. If it is deleted here, `deleted` is
-     * used to delete the keys that belong to it as well. */
+    /* If this key represents a Vault mount or AppRole and is deleted below, the keys that belong to
+     * it must be deleted too. `deleted` identifies that mount or AppRole. */
     struct parent deleted = { key, revocation_is_mount_storage_key(key) ? GRANT_CONTENTS
                                                                         : GRANT_EXISTS };
     if (orphan) {
@@ -655,8 +659,8 @@ static void enforce_marker(struct region_state *s, const struct non_kv_item *x,
     VEC_CLOSE(&users.list, s->alloc);
 }
 
-/* True if this is the home region, which enforces revocations. That holds even if an operator has
- * stopped its writes, because no other region can enforce them. */
+/* True if this region is the home of confman's own keys, and so must enforce revocations. It
+ * enforces them even if an operator has stopped its writes, because no other region can. */
 static bool is_home(const struct region_state *s)
 {
     uint8_t may = region_get_key_placement(s->table, REGION_OWN_RULE).may;
@@ -698,10 +702,11 @@ static void note_received_grants(struct region_state *s, const struct entry *e)
     VEC_CLOSE(&markers.list, s->alloc);
 }
 
-/* Enforces the revocations in `r`, a record from another region that was just applied. Entries that
- * arrived before `r` cannot have been written with knowledge of those revocations, so their version
- * vector is passed on as `before`. That reasoning fails if anti-entropy had already copied the
- * contents of `r`. */
+/* Enforces the revocations in `r`, a record from another region that was just applied.
+ *
+ * `before` is our version vector without `r`. The entries that it covers arrived before `r`, so
+ * their writers cannot have known of these revocations. If anti-entropy had already copied the
+ * contents of `r`, the order of arrival proves nothing, and `before` is not used. */
 static void enforce_new_markers(struct region_state *s, uint64_t origin,
                                 const struct region_record *r)
 {

@@ -79,9 +79,13 @@ static bool handle_chain(struct region_source *x, struct take *in)
     return true;
 }
 
-/* True while a changed prefix that stayed in `group` is being copied to this region. Its old keys
- * are not served, so a new region would take a part of the prefix for the whole. The copying region
- * is exempt, because it must catch up before it copies. */
+/* True if we would send the requesting region only part of a prefix. That happens when the prefix's
+ * rule has changed but kept `group`, and its keys are still being copied to us under the new rule.
+ * Anti-entropy omits the keys from the old rule, so a new region would mistake the partial copy for
+ * a complete one.
+ *
+ * The region that makes the copy (`founder`) is served anyway, because it must catch up before it
+ * can copy. */
 static bool would_serve_partial_copy(const struct region_source *x, uint32_t group)
 {
     const struct region_state *s = *x->sync->state;

@@ -350,7 +350,8 @@ static bool has_conflict_at(const struct region_state *s, const struct request_m
     while (!page.over && kv_page(s->kv, page.next, keys_prefix_end(KEYS_CONFLICT), revision, PAGE,
                                  arena, &page) == ERR_OK)
         for (size_t i = 0; i < page.n; i++) {
-            /* Searching the line of JSON for the time is much cheaper than decoding it. */
+            /* Search the conflict's JSON header for the request's time first. That is much cheaper
+             * than decoding every conflict. */
             struct span v = kv_value(page.items[i]);
             const uint8_t *end = v.len ? memchr(v.data, '\n', v.len) : NULL;
             if (end && memmem(v.data, (size_t)(end - v.data), time.data, time.len) &&
@@ -411,8 +412,9 @@ bool region_key_awaits_initial_sync(const struct region_state *s, struct span ke
     const struct region_rule *rule = s ? region_find_prefix_rule_for_key(s->table, key) : NULL;
     if (!rule || !region_self_is_in_group(s, rule->group))
         return false;
-    /* A region that is catching up awaits its first copy only if it has applied no records at all.
-     * After an outage or a restore, it already has a copy, although an old one. */
+    /* Catching up counts as the initial sync only if this region has applied no records of the
+     * group. A region that catches up after an outage or a restore already has the keys, although
+     * they may be outdated. */
     if (regions_is_joining(s->table, rule->group) && !s->groups[rule->group].applied.n)
         return true;
     return rule->previous_group && !region_self_is_in_group(s, rule->previous_group) &&

@@ -5,7 +5,8 @@
 #include "core/region/command.h"
 #include "core/region/region.h"
 
-/* The prefix of confman's own keys. Users and roles are replicated under the same rule. */
+/* The prefix of confman's own keys. This prefix's sharing rule also governs the replication of
+ * users and roles. */
 #define REGION_OWN_RULE SPAN("confman/")
 
 struct region_state *region_state_open(struct alloc *alloc, struct kv *kv, struct auth *auth,
@@ -63,9 +64,11 @@ void region_enable_durable_failover_epochs(struct region_state *s, bool enabled)
  * Call before each command that may write shared keys. */
 void region_enable_conflict_filtering(struct region_state *s, bool enabled);
 
-/* Enables the rules of cluster version 22 for wrong clocks. A restamp reverts no later write
- * (restamp.c), and a revocation that deletes a secret's version holds whatever the clock says.
- * Call before each region command. */
+/* Enables the handling of wrong clocks that was added in cluster version 22. Call before each
+ * region command.
+ *
+ * A write whose timestamp is corrected (restamp.c) does not overwrite a later write. A secret's
+ * version that a revocation has deleted stays deleted regardless of the clock. */
 void region_enable_clock_correction(struct region_state *s, bool enabled);
 
 /* From cluster version 22 on, tokens and certificates stay revoked when the record that revoked
@@ -87,9 +90,9 @@ struct region_done {
 };
 struct region_done region_execute_command(struct region_state *s, const struct region_command *c,
                                           int64_t now_ms, struct arena *arena);
+struct region_change;
 /* Validates a REGION_CHANGE_RULE or REGION_CHANGE_UNSHARE without applying it, and returns its
  * error. */
-struct region_change;
 enum err region_validate_prefix_rule_change(struct region_state *s, const struct region_change *c,
                                             struct arena *arena) MUST_CHECK;
 
@@ -112,7 +115,8 @@ struct region_write_info {
     int64_t time_ms;
     struct span author, request;
 };
-void region_write_begin(struct region_state *s, uint32_t group); /* call after kv_begin */
+/* Starts a write to the group's shared keys. Call after kv_begin. */
+void region_write_begin(struct region_state *s, uint32_t group);
 /* Call after kv_end. Writes a replication record if any of the changed keys is shared with other
  * regions. */
 void region_write_end(struct region_state *s, const struct kv_change *changes, size_t n,
@@ -128,6 +132,7 @@ void region_replicate_auth_change(struct region_state *s, enum region_space spac
 struct region_pin *region_state_save(struct region_state *s, struct buf *out);
 /* Returns true if entries remain. */
 bool region_save_entries(struct region_pin *p, size_t budget_bytes, struct buf *out);
-void region_snapshot_close(struct region_pin *p);                               /* p may be NULL */
-enum err region_state_load(struct region_state *s, struct span *in) MUST_CHECK; /* s must be new */
+void region_snapshot_close(struct region_pin *p); /* p may be NULL */
+/* `s` must be newly opened. */
+enum err region_state_load(struct region_state *s, struct span *in) MUST_CHECK;
 enum err region_load_entries(struct region_state *s, struct span *in) MUST_CHECK;

@@ -75,7 +75,7 @@ struct row {
  */
 struct non_kv_item {
     struct tree_node node;
-    struct non_kv_item *prev, *next; /* the group's list, oldest first */
+    struct non_kv_item *prev, *next; /* links in the replication group's item list, oldest first */
     struct kv_stamp stamp;
     uint64_t since; /* the value of region_state.tick when the item was added */
     uint64_t until; /* the value of region_state.tick when the item was removed; 0 while live */
@@ -117,7 +117,7 @@ struct region_state {
     struct group groups[REGION_GROUPS_MAX + 1]; /* indexed by group id */
     uint64_t last_hlc, cluster, jumps, rewinds;
     int64_t clock_ms;
-    struct tree extras; /* tombstones, users and roles, ordered by namespace and key */
+    struct tree extras; /* tombstones, users and roles, ordered by enum region_space and key */
     struct tree parts;  /* the live parts of CRDT values, ordered by the key they belong to */
     size_t tombstones;
     struct map memos;
@@ -180,7 +180,8 @@ bool region_has_applied_vector(const struct region_state *s, uint32_t group,
                                const struct region_vector *v);
 /* True if this region is catching up or switching to a new origin (writer id). */
 bool region_is_replication_paused(const struct region_state *s, uint32_t group);
-/* False while replication is paused, except at the start of a restamp (restamp.c). */
+/* True if other regions' records of the group may be applied now. They may not while replication is
+ * paused, except while this region prepares to correct wrong timestamps (restamp.c). */
 bool region_can_apply_records(const struct region_state *s, uint32_t group);
 /* True if anti-entropy has copied entries from records that the applied version vector does not
  * include yet. */
@@ -209,7 +210,7 @@ enum there { THERE_NOTHING, THERE_VALUE, THERE_DELETED };
 struct entry {
     struct span key;
     uint8_t space, there;
-    bool past;    /* an older version of the key, which the sending region has overwritten */
+    bool past;    /* true if this is an older version from the sending region's key history */
     uint8_t fate; /* enum fate: nonzero if discarded or never replicated; not encoded */
     uint64_t hlc, origin, number;
     int64_t time_ms;
@@ -295,8 +296,9 @@ void region_save_overwritten_entry(struct region_state *s, uint32_t group, const
  * unless a newer value is already saved. */
 void region_save_losing_entry(struct region_state *s, uint32_t group, const struct entry *here,
                               const struct entry *loser);
-/* Call when a replicated write `loser` loses to the local entry `here`. Saves `loser` if a restamp
- * could still reverse that result. */
+/* Call when a replicated write `loser` loses to the local entry `here`. Saves `loser` if the
+ * timestamp of `here` could still be corrected for a wrong clock (restamp.c), because `loser` might
+ * then win. */
 void region_save_entry_for_restamp(struct region_state *s, uint32_t group, const struct entry *here,
                                    const struct entry *loser);
 /* True if `e` is a write of this region that some region has not confirmed. */
@@ -342,8 +344,9 @@ static inline bool entry_is_conflict(const struct entry *e)
 /* Stores a conflict. If `why` is NULL, the reason is derived from the two entries. */
 void conflict_add(struct region_state *s, uint32_t group, const struct entry *lost,
                   const struct entry *won, const char *why);
-/* Appends a conflict as an encoded entry, for REGION_DO_ENTRY. Returns false if nothing is lost,
- * or if the conflict cannot be stored in that way. */
+/* Encodes the conflict between `lost` and `won` as an entry for a REGION_DO_ENTRY command, and
+ * appends it to `out`. Returns false if nothing is lost, if `lost` is a CRDT part, or if the
+ * conflict is too large. */
 bool conflict_encode_entry(const struct region_state *s, uint32_t group, const struct entry *lost,
                            const struct entry *won, struct buf *out);
 /* Stores `lost` as a conflict, after the home region has overwritten it to enforce a revocation. */
@@ -385,7 +388,8 @@ struct region_mark region_write_record(struct region_state *s, uint32_t group, u
 void region_advance_applied_position(struct region_state *s, uint32_t group, uint64_t origin,
                                      const struct region_record *r, struct span bytes);
 /* Replicates a key, user or role in a new record, if it was written before its prefix was shared or
- * its record was discarded after a fork. `hlc` is the new timestamp in a restamp. */
+ * its record was discarded after a fork. When timestamps from a wrong clock are being corrected
+ * (restamp.c), `hlc` is the entry's new timestamp. */
 void region_rereplicate_entry(struct region_state *s, uint8_t space, struct span key, uint64_t hlc,
                               int64_t now_ms);
 
@@ -473,10 +477,13 @@ void revocation_enforce_all(struct region_state *s, const struct region_vector *
 
 /* ---- denylist.c: revoked tokens and certificates ---- */
 
-/* True if a comparison must not replace the discarded entry `here` with `theirs`. */
+/* True if anti-entropy must keep our entry `here` although its record was discarded. That is the
+ * case if `here` revokes a token or certificate, and the source region's entry `theirs` revokes
+ * less. */
 bool denylist_keeps_entry(const struct region_state *s, const struct entry *here,
                           const struct entry *theirs);
-void denylist_rereplicate(struct region_state *s); /* writes those entries again */
+/* Replicates again the entries that denylist_keeps_entry has kept. */
+void denylist_rereplicate(struct region_state *s);
 
 /* ---- receive.c: applying the records of other regions ---- */
 

@@ -1,10 +1,12 @@
 /* sync: all coordination between regions, apart from the transport of records and tables.
  *
- * Every member has one struct region_sync and feeds it the beats (heartbeat payloads) of the other
- * regions. On the leader it also proposes commands. These drop tombstones, replicate keys that
- * predate their rule, take over a home that was handed over, compare and repair, switch to a new
- * origin, expel silent regions when there are too many tombstones, rejoin, and delete the shared
- * keys after this region has left.
+ * Every member has one struct region_sync, and passes it the heartbeat payloads (beats) of the
+ * other regions. On the leader, this module also proposes log commands.
+ *
+ * Routine commands drop tombstones, replicate keys that existed before their prefix was shared,
+ * complete the handover of a home, and run anti-entropy. Other commands switch to a new writer id,
+ * expel unresponsive regions when there are too many tombstones, rejoin the federation, and delete
+ * the shared keys after this region has left.
  *
  * Beats, requests and replies are opaque to the caller and may be lost. Pure. */
 #pragma once
@@ -14,9 +16,9 @@
 /* No callback may call back into this module. */
 struct region_io {
     void *context;
-    /* Appends a command to the log, in order. The caller must call region_sync_on_applied for each,
-     * unless it loses leadership. At most REGION_SYNC_WINDOW commands and one reply's bytes are in
-     * flight. */
+    /* Appends a command to the log, in order. The node must call region_sync_on_applied for each
+     * command, unless it loses leadership. At most REGION_SYNC_WINDOW commands are in flight, and
+     * they carry at most the data of one anti-entropy reply. */
     void (*propose)(void *context, const struct region_command *c);
     /* Sends a request to the connected member of the region, which passes it to
      * anti_entropy_server_on_request. */
@@ -30,7 +32,7 @@ struct region_io {
 
 enum {
     REGION_SYNC_WINDOW = 2000,
-    REGION_ANSWER_BYTES = 2 << 20, /* a reply is closed once its size exceeds this */
+    REGION_ANSWER_BYTES = 2 << 20, /* nothing is added to an anti-entropy reply beyond this size */
     REGION_PIN_MS = 600000,        /* the longest that anti-entropy may hold back compaction */
 };
 
@@ -49,8 +51,8 @@ struct region_sync *region_sync_open(struct alloc *alloc, struct region_state *c
                                      const struct region_io *io,
                                      const struct region_settings *settings);
 void region_sync_close(struct region_sync *y);
-/* Records that the state was restored from a backup. Call before any write. Otherwise, restored
- * keys become conflicts if their prefix was shared after the backup was taken. */
+/* Records that the state was restored from a backup. Call before any write. This keeps restored
+ * keys from being reported as conflicts if their prefix was shared after the backup was taken. */
 void region_sync_on_backup_restored(struct region_sync *y);
 /* The local key that stores what region_sync_on_backup_restored recorded, so that it survives
  * restarts and is included in later backups. */

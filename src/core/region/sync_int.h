@@ -32,7 +32,9 @@ enum message_kind {
     MESSAGE_HASHES,
     MESSAGE_ENTRIES,
     MESSAGE_LACKS,
-    MESSAGE_CLOSE, /* has no reply; a body asks the source to run a repair itself */
+    /* Ends the exchange, and gets no reply. A nonempty body asks the source region to run a repair
+     * of its own. */
+    MESSAGE_CLOSE,
     MESSAGE_REFUSED,
     MESSAGE_FORKED,
     MESSAGE_KINDS
@@ -94,7 +96,7 @@ struct bisection {
     uint64_t version; /* table version when the search began; 0 if none is running */
     uint32_t group;
     bool begun;
-    bool diverged;      /* some hash has differed */
+    bool diverged;      /* the search has found a chain hash that differs from ours */
     uint64_t low, high; /* records after `high` differ; no difference is known up to `low` */
     uint64_t common;    /* the records up to this number are the same in both histories */
     size_t report;      /* the region being queried, as an index into regions.reports */
@@ -110,10 +112,12 @@ struct sweep {
 };
 
 struct restamp {
-    uint64_t version;      /* the table version for which the floor was determined */
-    int64_t since_ms;      /* when the current wait for heartbeats began */
-    uint64_t hlc;          /* the floor, and then the last new timestamp; 0 if unknown */
-    uint64_t replaced_hlc; /* the old timestamp that `hlc` has replaced */
+    uint64_t version; /* regions_change_counter when this timestamp correction began */
+    int64_t since_ms; /* when the current wait for heartbeats began */
+    /* The last corrected timestamp that was assigned. It starts at the highest valid timestamp (see
+     * restamp.c), and is 0 until that is known. */
+    uint64_t hlc;
+    uint64_t replaced_hlc; /* the original timestamp of the write that was corrected last */
     struct tree queue;
 };
 
@@ -174,7 +178,8 @@ void sync_peers_close(struct region_sync *y);
  * region table. */
 bool sync_peer_has_same_region_table(const struct region_sync *y, const struct peer *p,
                                      uint32_t group);
-/* True if the peer can vote, and everything that it had at since_ms is applied here. */
+/* True if we have applied everything that the peer had at since_ms. The peer must also have our
+ * region table, and must neither have a forked history nor be running anti-entropy. */
 bool sync_caught_up_with_peer(const struct region_sync *y, const struct peer *p, uint32_t group,
                               int64_t since_ms);
 /* Looks up the cumulative hash of a writer's records up to `number`. Returns false if unknown. */
@@ -197,11 +202,12 @@ void sync_advance_stable_vector(struct region_sync *y, uint32_t group);
 
 /* ---- restamp.c ---- */
 
-/* True once the region may switch to its new writer id. Sets *valid_hlc to the highest timestamp
- * that remains valid. If heartbeats are missing for too long, all timestamps remain valid. */
+/* True once a region that is correcting wrong timestamps may switch to its new writer id. Sets
+ * *valid_hlc to the highest timestamp that remains valid. That limit comes from other regions'
+ * heartbeats. If they do not arrive in time, all timestamps remain valid. */
 bool restamp_is_ready(struct region_sync *y, const struct ending *endings, uint64_t *valid_hlc);
 void restamp_enqueue(struct region_sync *y, const struct entry *e);
-bool restamp_propose_queued(struct region_sync *y); /* false if the queue was empty */
+bool restamp_propose_queued(struct region_sync *y); /* returns false if no writes were queued */
 void restamp_clear_queue(struct region_sync *y);
 
 /* ---- the leader's work; a step returns true if it has more to do at once ---- */

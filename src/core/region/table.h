@@ -31,7 +31,9 @@ enum {
     REGION_ENDED_MAX = 1000, /* limit on retired writer ids; each counts once per group */
     REGION_GROUPS_MAX = 32,
     REGION_RULES_MAX = 1000,
-    REGION_NAME_MAX = 63, /* a-z, 0-9 and -; the name is also a Consul datacenter and a DNS label */
+    /* Maximum length of a region name. Names consist of a-z, 0-9 and -, because they are also used
+     * as Consul datacenters and DNS labels. */
+    REGION_NAME_MAX = 63,
     REGION_URLS_MAX = 9,
     REGION_URL_MAX = 255,
     REGION_PREFIX_MAX = 1024,
@@ -69,7 +71,8 @@ struct region_info {
     size_t n_urls;
 };
 
-/* A set of regions, as a bit mask of table indexes. An index is valid only within one table. */
+/* A replication group. Its regions are stored as a bit mask of their indexes in the region table,
+ * so the mask is valid only for that version of the table. */
 struct region_group {
     uint32_t id; /* permanent; group 1 has all regions and holds confman's own keys */
     uint32_t regions;
@@ -80,7 +83,7 @@ struct region_rule {
     uint8_t kind;        /* REGION_HOME or REGION_REPLICATED */
     uint32_t group;      /* group id */
     struct span founder; /* the region that shared the prefix, and may have had keys there before */
-    uint8_t type;        /* enum region_type */
+    uint8_t type;        /* how concurrent values merge (enum region_type) */
     struct span webhook; /* URL of a webhook that merges concurrent values, or empty */
     /* Entries with timestamps up to this value were written under an earlier rule of the prefix; 0
      * if there was none. */
@@ -112,7 +115,7 @@ struct region_ended {
     uint64_t last;    /* number of the final record; later records are never accepted */
     uint64_t chain;   /* cumulative hash of the writer's records up to the final one */
     struct span name; /* name of the region that used this writer id */
-    uint8_t why;      /* enum region_end */
+    uint8_t why;      /* why the writer id was retired (enum region_end) */
     uint64_t epoch;   /* the version of the region table that retired the writer id */
     /*
      * The regions that discarded this writer's records after record number `common`, as a bit mask
@@ -223,7 +226,7 @@ enum region_access {
 };
 
 struct region_place {
-    uint8_t kind; /* enum region_kind; if LOCAL, the key is writable and the rest is 0 */
+    uint8_t kind; /* enum region_kind; a REGION_LOCAL key is writable, and its other fields are 0 */
     uint8_t may;  /* enum region_access: whether this region may write the key */
     uint32_t group;
     struct span rule; /* the prefix of the matching rule */
@@ -267,8 +270,9 @@ struct region_move {
  * ERR_REGION_ABSENT. */
 enum err regions_prepare_home_move(const struct regions *r, const struct region_move *m, bool *home,
                                    uint32_t *group, struct buf *body) MUST_CHECK;
-/* Returns true if the leader must propose a move by itself: REGION_MOVE_TAKE or REGION_MOVE_OPEN.
- * The latter must wait until every key below the prefix has been replicated. */
+/* Finds a step that the leader must propose automatically: REGION_MOVE_TAKE or REGION_MOVE_OPEN.
+ * Returns false if there is none. The caller must delay REGION_MOVE_OPEN until every key below the
+ * prefix has been replicated. */
 bool regions_find_due_home_move(const struct regions *r, struct region_move *out);
 /* Returns how often the key's home region had moved when the given record was written, as far as
  * the record's writer knew. */
@@ -329,10 +333,10 @@ enum region_change_kind {
     /* Determines the final record of a retired writer id again, because no remaining region has the
      * records up to the recorded end. Proposed automatically. */
     REGION_CHANGE_RECOUNT,
-    REGION_CHANGE_UPGRADE, /* sets regions_are_all_upgraded; proposed automatically */
+    REGION_CHANGE_UPGRADE, /* makes regions_are_all_upgraded return true; proposed automatically */
     REGION_CHANGE_UNSHARE, /* ends the sharing of `prefix` */
-    /* Activates the pending rule in region_table.target, with the timestamp `id`. Proposed
-     * automatically. */
+    /* Replaces a prefix's sharing rule with the pending rule in region_table.target. The change's
+     * `id` field holds the timestamp of the switch. Proposed automatically. */
     REGION_CHANGE_SWITCH,
     REGION_CHANGE_KINDS
 };
@@ -351,7 +355,7 @@ struct region_change {
     struct span webhook; /* new merge webhook for an existing prefix with the "siblings" policy */
     const struct span *names;
     size_t n_names;
-    bool upgraded; /* for a new federation: it starts with regions_are_all_upgraded */
+    bool upgraded; /* for a new federation: regions_are_all_upgraded is true from the start */
 };
 void region_change_encode(const struct region_change *c, struct buf *out);
 enum err region_change_decode(struct span bytes, struct arena *arena,

@@ -284,8 +284,9 @@ static enum err remove_region(const struct regions *r, const struct region_chang
     return err;
 }
 
-/* Removes regions. More than half must remain, or exactly half including the first region, so that
- * only one side of a network partition can do this. */
+/* Removes regions from the table. More than half of the regions must remain, or exactly half
+ * including the table's first region. This keeps the two sides of a network partition from removing
+ * each other. The check is skipped with `force`, and for a region that removes itself. */
 static enum err remove_regions(const struct regions *r, const struct region_change *c,
                                struct draft *d)
 {
@@ -311,8 +312,9 @@ static enum err remove_regions(const struct regions *r, const struct region_chan
     return weight > was->n_regions ? ERR_OK : ERR_REGION_MINORITY;
 }
 
-/* A restored or reverted region may have outdated keys, so it must not continue to copy a prefix if
- * another region can. */
+/* For each prefix whose existing keys this region has yet to replicate, passes that job to the
+ * rule's fallback region (`heir`), if there is one. After a restore or a disk rollback, our own
+ * keys may be outdated. */
 static void hand_over_copies(const struct regions *r, struct draft *d)
 {
     for (struct region_rule *rule = d->rules; rule < d->rules + d->table.n_rules; rule++) {

@@ -355,7 +355,8 @@ static enum err refusal_reason(const struct regions *r, const struct gossip *w,
         return ERR_REGION_SEAL;
     int named = region_find(&w->next, w->to);
     if (!r->now.table.epoch && w->next.regions[named].origin)
-        return ERR_REGION_FOREIGN; /* an empty cluster at an existing region's address */
+        /* We have no table, but the sender takes us for an existing region. */
+        return ERR_REGION_FOREIGN;
     int at = region_find_by_writer_id(&w->next, r->origin);
     return at >= 0 && !span_equal(w->next.regions[at].name, w->to) ? ERR_REGION_COPY : ERR_OK;
 }

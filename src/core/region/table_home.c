@@ -1,6 +1,8 @@
 /* Determines which region may write a key, from the prefix rules and the operations that move a
- * home region (REGION_OP_HAND and REGION_OP_HOME). The operation with the highest generation, then
- * timestamp, wins. Its body is the prefix, the new home region and the generation. */
+ * home region (REGION_OP_HAND and REGION_OP_HOME).
+ *
+ * Such an operation holds the prefix, the new home region, and a generation number that increases
+ * with each move. The operation with the highest generation wins, and timestamps break ties. */
 #include "core/region/table_int.h"
 #include "base/check.h"
 #include "core/keys/keys.h"
@@ -83,8 +85,9 @@ struct region_home regions_get_home(const struct regions *r, const struct region
 
 /* ---- where a key may be written ---- */
 
-/* Returns a key's policy, which keys.def can override for confman's own keys. If the key belongs to
- * one particular region, *own is set to that region's name. */
+/* Returns how a key is replicated (enum region_kind). The prefix rule decides, unless keys.def
+ * overrides it for one of confman's own keys. If the key belongs to one particular region, *own is
+ * set to that region's name. */
 static uint8_t key_policy(const struct region_rule *rule, struct span key, struct span *own)
 {
     int row = rule->kind == REGION_HOME ? keys_find_reserved_prefix(key) : -1;

@@ -22,15 +22,15 @@ static inline struct span name_of(const struct region_name *n)
 }
 void region_name_set(struct region_name *n, struct span name);
 
-/* The home region of a key prefix: the only region that may write it. Until the home is first set,
- * it is the region that shared the prefix. */
+/* The home region of a key prefix: the only region that may write keys with that prefix. The
+ * initial home is the region that shared the prefix. */
 struct home {
     uint8_t *prefix;
     size_t prefix_len;
     uint64_t turn;
     struct region_mark mark;
     struct region_name region;
-    bool handed; /* `region` has not taken over yet; `from` handed the prefix over */
+    bool handed; /* `from` has handed the prefix to `region`, which has not taken over yet */
     struct region_name from;
 };
 

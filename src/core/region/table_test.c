@@ -10,7 +10,7 @@ enum { CLUSTERS = 4 };
 struct cluster {
     struct regions *regions;
     uint64_t id;
-    uint64_t last; /* the last applied record, for every origin */
+    uint64_t last; /* the last applied record number; the test uses it for all writer ids */
     bool has_keys;
 };
 
@@ -174,7 +174,7 @@ TEST(region_table_two_proposals_at_once)
     exchange_gossip(2);
     EXPECT(add(0, "ap") == ERR_OK && add(1, "af") == ERR_OK);
     exchange_gossip(CLUSTERS);
-    for (int i = 0; i < 2; i++) /* the proposal of the lower origin wins: 90, which is "us" */
+    for (int i = 0; i < 2; i++) /* region "us" has the lower writer id (90), so its proposal wins */
         EXPECT(epoch(i) == 3 &&
                region_find(regions_current_table(clusters[i].regions), SPAN("af")) == 2);
     EXPECT(epoch(3) == 3 && epoch(2) == 0);
@@ -203,7 +203,8 @@ TEST(region_table_withdrawn)
     EXPECT(teardown());
 }
 
-/* An expelled origin ends at the highest record that any region has; later records are rejected. */
+/* When a region is expelled, its final record is the highest one that any remaining region has.
+ * Later records are rejected. */
 TEST(region_table_expels)
 {
     setup();
@@ -276,7 +277,8 @@ TEST(region_home_moves)
     EXPECT(teardown());
 }
 
-/* If two takeovers race, the higher mark wins, whatever the order of delivery. */
+/* Of two competing takeovers of a home, the one with the higher timestamp wins, whatever the order
+ * of delivery. */
 TEST(region_home_taken_by_force)
 {
     setup();
@@ -366,7 +368,7 @@ TEST(region_rules)
     exchange_gossip(2);
     regions_mark_joined(clusters[1].regions, 1);
     struct region_place p = region_get_key_placement(clusters[1].regions, SPAN("shop/1"));
-    /* The founder's keys have not arrived. */
+    /* "us" may not write yet, because the prefix's existing keys have not arrived from "eu". */
     EXPECT(p.kind == REGION_REPLICATED && p.may == REGION_JOINING);
     struct span eu = SPAN("eu");
     c.prefix = SPAN("data/");
@@ -395,7 +397,7 @@ TEST(region_table_upgrade_needs_all_regions_and_stays)
     EXPECT(!send_gossip(0, 1, "us") && !regions_are_all_upgraded(clusters[1].regions));
     EXPECT(!send_gossip(1, 0, "eu") && regions_are_all_upgraded(clusters[0].regions));
     EXPECT(apply_change(0, upgrade) == ERR_REGION_THERE);
-    /* us removes eu before it has heard of the upgrade. */
+    /* Region "us" removes region "eu" before "us" learns that the upgrade has taken effect. */
     struct region_change remove = { .kind = REGION_CHANGE_REMOVE, .name = SPAN("eu") };
     remove.force = true;
     EXPECT(apply_change(1, remove) == ERR_OK && !send_gossip(1, 0, "eu"));

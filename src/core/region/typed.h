@@ -45,7 +45,7 @@ struct crdt_part {
 /* A CRDT key with the parts from which its value is merged. */
 struct crdt {
     struct span key;
-    uint8_t type; /* enum region_type */
+    uint8_t type; /* the kind of CRDT (enum region_type) */
     struct crdt_part *parts;
     size_t n, cap;
     struct arena *arena;

@@ -1,13 +1,16 @@
-/* Checks whether this region may execute a write. All its shared keys must be writable here and be
- * in one group. It may also touch local keys, but then it cannot be forwarded, because the home
- * would write its own local keys. */
+/* Checks whether this region may execute a write. All shared keys in the write must be writable
+ * here, and must belong to one replication group. The write may also include region-local keys.
+ * Such a write cannot be forwarded to the home region, because it would change that region's local
+ * keys instead of ours. */
 #include "core/region/typed.h"
 
 struct check {
     const struct region_state *state;
     struct region_verdict *out;
     struct region_place first;
-    struct span local, prefix, end; /* end: end of the current range; empty if it is unbounded */
+    /* `local` is a region-local key that the request writes. `prefix` and `end` limit the current
+     * scan; `end` is empty if the range is unbounded. */
+    struct span local, prefix, end;
 };
 
 static void refuse(struct check *j, enum err err, struct span key)
@@ -154,7 +157,8 @@ static void check_delete(struct check *j, const struct kv_delete *d)
         kv_scan(j->state->kv, d->key, 0, visit_local, j);
 }
 
-/* A region that was removed keeps serving reads from the data that it has. */
+/* Refuses a read within a shared prefix that this region does not store. A region that was removed
+ * from the federation is exempt, and keeps serving the data that it has. */
 static void check_read(struct check *j, const struct kv_range *r)
 {
     struct region_place place = region_get_key_placement(j->state->table, r->key);

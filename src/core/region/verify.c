@@ -56,9 +56,9 @@ static bool verify_stream(struct region_sync *y, struct verification *v, const s
         h->origin, region_vector_get(region_applied_version_vector(s, v->group), h->origin)
     };
     uint64_t chain = region_last_chain_hash(s, v->group, h->origin);
-    /* No request is needed if the source is not ahead of us, its hash matches, or all regions have
-     * confirmed our last record. Nor is one needed if our hash is 0, which means that we already
-     * found a fork and discarded the records. */
+    /* There is nothing to verify if the source region has no more records than we do, if the reply
+     * matches our chain hash, or if all regions have confirmed our last record. The same holds if
+     * our chain hash is 0, which means that we already found a fork and discarded the records. */
     if (last.number >= h->applied.number || !chain || answer == chain || is_stable(y, v, last))
         return true;
     if (!v->attempts) {

@@ -6,7 +6,9 @@ uint64_t region_next_hlc(const struct region_state *s)
 {
     uint64_t clock = region_hlc(s->clock_ms);
     uint64_t cut = state_table(s)->cut;
-    cut += cut && region_has_copy_recovery(s); /* cut + 1 is reserved for copies (reshare.c) */
+    /* Skip the timestamp cut + 1, which is reserved for the keys that are copied after a rule
+     * change (reshare.c). */
+    cut += cut && region_has_copy_recovery(s);
     uint64_t last = s->last_hlc > cut ? s->last_hlc : cut;
     return clock > last ? clock : last + 1;
 }

@@ -102,8 +102,9 @@ static bool is_being_rolled_out(const struct kv *kv, struct span key, struct are
     return false;
 }
 
-/* True if switching the flag off is redundant, because it is already off. The write is not
- * redundant if it switches the flag off by a second field, or if it ends a rollout of the flag. */
+/* True if switching the flag off is redundant, because it is already off. There are two exceptions.
+ * Several fields can switch a flag off, and a write that sets an additional one is not redundant.
+ * Nor is a write that ends a rollout of the flag. */
 static bool was_off(const struct write *w)
 {
     if (!w->old || !flagset_is_flag_switched_off(kv_value(w->old), w->arena))
@@ -275,7 +276,8 @@ int64_t space_reserve_limit_bytes(enum reserve_class class)
 
 /* ---- writes from other regions ---- */
 
-/* True if the secret has a deleted or destroyed version that the stored record does not show. */
+/* True if `value`, a secret's new record, deletes or destroys a version that is not already in that
+ * state in `stored`. */
 static bool withdraws_version(const struct kv_version *stored, struct span value,
                               struct arena *arena)
 {

@@ -17,8 +17,8 @@ struct request_reserve space_reserve_classify_write(const struct kv *kv, const s
  * revocation needs. */
 int64_t space_reserve_limit_bytes(enum reserve_class class);
 
-/* True if a write from another region may switch something off or revoke access. The stored value
- * is not assumed to be its direct predecessor, because earlier writes of the key may still be
+/* True if a write from another region may switch something off or revoke access. The check allows
+ * for the stored value being several writes behind, because earlier writes of the key may still be
  * queued. */
 bool space_reserve_is_urgent_put(const struct kv *kv, struct span key, struct span value,
                                  struct arena *arena);

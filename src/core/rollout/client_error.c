@@ -8,7 +8,8 @@
 #define TAG_START SPAN(TAG_WORDS)
 #define TAG_END SPAN("] ")
 
-/* Reasons are truncated, so a long key is shortened to a prefix to leave room for the error. */
+/* Limit on the length of the "[for readers of KEY]" tag. A longer key is shortened to a prefix.
+ * This leaves room for the error message, because the text that contains both may be truncated. */
 enum { TAG_BYTES_MAX = 160 };
 
 struct span client_error_restrict_to_key_readers(struct span error, struct span key, bool prefix,
@@ -42,7 +43,7 @@ struct span client_error_redact_if_denied(struct span text, client_error_allows 
     struct span rest = span_from(text, head.len + TAG_START.len);
     size_t len = find(rest, TAG_END);
     if (len == rest.len)
-        return head; /* the reason was truncated within the tag */
+        return head; /* the text was cut off inside the tag, so no error message follows */
     bool prefix = rest.data[len - 1] == '*';
     uint8_t *bytes = arena_alloc(arena, len);
     struct span key = span_of(bytes, percent_decode(span_of(rest.data, len - prefix), bytes));

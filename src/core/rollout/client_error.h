@@ -16,7 +16,8 @@ struct span client_error_restrict_to_key_readers(struct span error, struct span 
 
 /* Returns true if the caller may read the range. `end` is empty for a single key. */
 typedef bool client_error_allows(const void *context, struct span key, struct span end);
-/* Returns the text without its tag. Replaces the error with CLIENT_ERROR_HIDDEN if `allows` refuses
- * the tag's keys. If `allows` is NULL, the error is kept. */
+/* Returns `text` without the tag that client_error_restrict_to_key_readers added. The tag names a
+ * key or prefix. If `allows` reports that the caller may not read it, the error message is replaced
+ * with CLIENT_ERROR_HIDDEN. If `allows` is NULL, the message is always kept. */
 struct span client_error_redact_if_denied(struct span text, client_error_allows *allows,
                                           const void *context, struct arena *arena);

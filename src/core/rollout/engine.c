@@ -180,8 +180,8 @@ static void set_goal(struct step_context *x, int64_t goal)
     x->s->final_goal = stop < goal ? goal : 0;
 }
 
-/* Lets the current wave grow towards its full size after a pause partway through. The pause
- * observes an environment whose clients missed an earlier, smaller wave
+/* Resumes adding clients to a wave that was paused before it reached its full size. A wave pauses
+ * to give an observation period to an environment whose clients missed an earlier, smaller wave
  * (rollout_next_bucket_to_pause_at). */
 static bool continue_wave(struct step_context *x)
 {

@@ -291,8 +291,8 @@ static struct rollout_gate_result read_query(const struct rollout_gate *g, int s
     if (!span_is(type, "vector") && !span_is(type, "scalar"))
         return rollout_make_gate_result(
             ROLLOUT_HOLDS, "the query gives a %.*s, not a vector or a scalar", SPAN_ARG(type));
-    /* With warnings, the result covers only the data that could be collected. VictoriaMetrics sets
-     * isPartial instead. */
+    /* Hold the rollout if the query result may be based on incomplete data. Prometheus reports that
+     * with warnings, and VictoriaMetrics with isPartial. */
     const struct jdoc *warnings = rollout_get_list(o, "warnings");
     if (warnings->n || jdoc_get_bool(o, "isPartial")) {
         bool explained = warnings->n && warnings->items->type == JDOC_STRING;

@@ -106,15 +106,15 @@ struct span rollout_build_region_report(const struct rollout *shared,
     if (!is_current(own, s)) {
         if (f->census->silent.len && k.failed <= r->plan.errors_max)
             return SPAN_NONE;
-        /* If there are fewer client groups than in our last report, the new values may have crashed
-         * the missing ones. So count the missing groups among those that received the new
-         * values. */
+        /* Client groups that have disappeared since our last report may have crashed because of the
+         * new values. So count them among the groups that received those values. */
         int64_t fewer = own->tally.units > k.units ? own->tally.units - k.units : 0;
         rollout_store_client_group_counts(s, &k);
         s->units += fewer;
         if (f->tracks)
             rollout_track_new_wave_processes(s, f, arena);
-        s->roster.partial = s->roster.partial || fewer; /* the missing clients are not tracked */
+        /* The roster lacks the clients that disappeared. */
+        s->roster.partial = s->roster.partial || fewer;
         k = rollout_count_client_groups(s, f->census);
     }
     rollout_evaluate_local_gates(r, m, f, &k);

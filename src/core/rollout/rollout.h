@@ -119,7 +119,7 @@ enum rollout_gate_kind {
 };
 struct rollout_gate {
     enum rollout_gate_kind kind;
-    struct span text;     /* the query, or the name of the hook */
+    struct span text;     /* the Prometheus query, or the name of the webhook */
     struct span min, max; /* thresholds as JSON number text; empty if not set */
     int64_t persons;
 };
@@ -139,7 +139,8 @@ struct rollout_plan {
      * their descendants are counted, and the wave sizes apply to each environment separately. */
     struct span *environments;
     size_t n_environments;
-    /* The caller confirmed a mass deletion, or allowed deleting keys that are still referenced. */
+    /* `confirmed` is true if the caller confirmed a mass deletion. `forced` is true if the caller
+     * allowed deleting keys that are still referenced. */
     bool confirmed, forced;
 };
 
@@ -192,20 +193,20 @@ struct rollout_event {
     struct span by, what, why;
 };
 
-/* These values are stored and must never change. */
+/* Flags of a tracked client process. The values are stored and must never change. */
 enum rollout_process_flag {
     /* The process appeared after clients were last added to the wave, and did not replace another
      * process. */
     ROLLOUT_JOINED_LATER = 1,
     ROLLOUT_WAS_HEALTHY = 2, /* The process, or one that it replaced, was registered and healthy. */
-    ROLLOUT_WAS_CRITICAL = 4,     /* its health was critical when it was last connected */
-    ROLLOUT_WAS_DISCONNECTED = 8, /* its current disconnection has been counted */
+    ROLLOUT_WAS_CRITICAL = 4,     /* the process had critical health when it was last connected */
+    ROLLOUT_WAS_DISCONNECTED = 8, /* the process is disconnected, and that was already counted */
 };
 /* A client process that has the rollout's new values. After a restart, the new process takes over
  * the entry. */
 struct rollout_process {
     uint32_t bucket, id, flags;
-    uint32_t restarts, streak, disconnects; /* streak: restarts in short succession */
+    uint32_t restarts, streak, disconnects; /* `streak` counts restarts in quick succession */
     int64_t restarted_ms, left_ms; /* times of its last restart and its orderly shutdown, or 0 */
     struct span name;
 };
@@ -219,7 +220,7 @@ struct rollout_roster {
     int64_t grown_ms;
     uint32_t restarts, disconnects;
     uint32_t rebakes; /* counts the process restarts that reset the wave's observation period */
-    bool partial;     /* true if the list is incomplete */
+    bool partial;     /* some processes with the new values are missing from the roster */
     bool populated;   /* the wave was not empty when it last grew (grown_ms) */
     bool vacated;     /* a process has shut down cleanly since grown_ms */
 };
@@ -234,7 +235,7 @@ struct rollout_selection {
     uint64_t limited; /* a bit for each wave that has a limit */
     int64_t limits[ROLLOUT_ALL_WAVES_MAX];
     struct rollout_pick {
-        uint32_t wave, bucket; /* the first wave is 0 */
+        uint32_t wave, bucket; /* a wave's index, from 0, and a client group's hash */
     } picks[ROLLOUT_PICKS_MAX];
     size_t n_picks;
 };
@@ -280,7 +281,7 @@ void rollout_enter_phase(struct rollout_state *s, enum rollout_phase phase,
 
 struct rollout {
     int64_t id, plan_revision, state_revision, started_ms;
-    struct span author, text; /* text is the stored plan */
+    struct span author, text; /* who started the rollout, and its plan as stored JSON */
     /* A key of the rollout that was overwritten directly, which cancels the rollout; empty if
      * none. */
     struct span overtaken;
@@ -364,7 +365,8 @@ size_t rollout_count_staged_deletes(const struct rollout_view *v);
 
 enum { FLAG_OVERRIDES_MAX = 1000, FLAG_OVERRIDES_PER_REQUEST = 50 };
 #define ROLLOUT_OVERRIDES SPAN("confman/pending/flag/")
-/* Maps "confman/X" to "confman/pending/X". Returns an empty span if that is too long. */
+/* Returns the key of a flag's region-local override: "confman/pending/X" for the flag key
+ * "confman/X". Returns an empty span if the result would be too long. */
 struct span rollout_override_key_for_flag(struct span key, struct keys_buffer *buffer);
 /* Given the key of a region-local flag override, returns the key of the flag. Returns an empty span
  * for any other key. */
@@ -383,7 +385,7 @@ struct rollout_mark {
     int64_t id;      /* the rollout that changes the key, or 0 */
     int64_t number;  /* version number to report: that of the old value, or 1 for a new key */
     bool staged;     /* true if the new value was served */
-    bool local;      /* true if a local override was served */
+    bool local;      /* true if this region's override, which switches the flag off, was served */
 };
 struct rollout_mark rollout_get_served_version_info(const struct rollout_view *v,
                                                     const struct kv_version *served);
@@ -423,7 +425,8 @@ size_t rollout_build_flag_events(const struct rollout_index *x, const struct kv 
                                  struct arena *arena, struct kv_change **out);
 /* The users whose service registrations can belong to a client. */
 struct rollout_registrants {
-    struct span own; /* the client's user, whose registration is preferred */
+    /* The user that the client authenticated as; that user's registration is preferred. */
+    struct span own;
     bool (*accepts)(void *context, struct span other_user);
     void *context;
 };
@@ -454,18 +457,20 @@ enum rollout_client_flag {
     ROLLOUT_FAILED = 64,
     ROLLOUT_REGISTERED = 128,
     ROLLOUT_CRITICAL = 256, /* health became critical after the client got the new values */
-    /* Bits 16 to 23 are reserved: on the wire they carry the length of the user name. */
+    /* The member cannot determine the client's health. */
     ROLLOUT_HEALTH_UNKNOWN = 512,
-    /* The remaining flags are sent from MACHINE_LEVEL_ROSTER on. */
+    /* The remaining flags are sent only from cluster version MACHINE_LEVEL_ROSTER on. They skip
+     * bits 16 to 23, which carry the length of the user name on the wire. */
     ROLLOUT_HAS_PROCESS = 1 << 10, /* the encoded client includes `process` and `gone_ms` */
-    ROLLOUT_HAS_BOOT_ID = 1 << 11, /* `process` differs after each restart */
+    /* The client has a boot_id label, so `process` changes on restart. */
+    ROLLOUT_HAS_BOOT_ID = 1 << 11,
     ROLLOUT_LEFT = 1 << 12,        /* the client is gone after an orderly shutdown */
-    ROLLOUT_LEFT_LATELY = 1 << 13, /* it shut down after clients were last added to the wave */
+    ROLLOUT_LEFT_LATELY = 1 << 13, /* the client shut down after the wave last gained clients */
     /* The client is registered and not critical, whether it has the old or the new values. */
     ROLLOUT_HEALTHY = 1 << 14,
     ROLLOUT_POLLS = 1 << 15,    /* the client reads configs without subscribing */
     ROLLOUT_HAS_READ = 1 << 24, /* a polling client has read, or failed to read, the new values */
-    /* These are sent only for a plan that lists environments. */
+    /* The next two flags are sent only if the rollout's plan lists environments. */
     ROLLOUT_HAS_ENVIRONMENT = 1 << 25, /* the encoded client includes `environment` */
     /* The client reads in none of the plan's environments, so waves do not count it. */
     ROLLOUT_UNGUARDED = 1 << 26,
@@ -481,7 +486,7 @@ struct rollout_client {
     uint32_t flags;
     int64_t critical_ms; /* how long the client's health check has been critical */
     uint32_t process;    /* see rollout_process_id */
-    int64_t gone_ms;     /* how long ago its connection ended */
+    int64_t gone_ms;     /* how long ago the client's connection ended */
     /* A nonzero hash of the environment's name; 0 without ROLLOUT_HAS_ENVIRONMENT. */
     uint32_t environment;
 };
@@ -514,8 +519,8 @@ void rollout_sort_and_dedup_clients(struct rollout_census *c, struct arena *aren
 struct span rollout_zone_label(const struct rollout_plan *p);
 
 struct rollout_counts {
-    /* Numbers of units (groups of clients that switch together); `in` counts those with the new
-     * values, and `failed` includes disconnected units. */
+    /* Numbers of client groups (clients that switch together). `units` is the total, and `in`
+     * counts the groups with the new values. `failed` includes groups that have disconnected. */
     int64_t units, in, running, silent, pending, failed;
     /* Client groups that have disconnected since clients were last added to the wave. `away` counts
      * those with the new values, and `others_away` the rest. */
@@ -532,9 +537,9 @@ struct rollout_counts {
     int64_t unnamed, registered, health_unknown;
     /* True if the current wave has clients, but none of them sends acknowledgements. */
     bool wave_silent;
-    /* True if the wave has no acknowledgements (wave_silent), but probably only because no client
-     * has tried the new values yet. That means that it has polling clients, none of which has read
-     * the values, and that no client group has failed or disconnected. */
+    /* True if wave_silent is set, but probably only because no client has tried the new values yet.
+     * The conditions are that the wave has polling clients, none of them has read the values, and
+     * no client group has failed or disconnected. */
     bool wave_untried;
     const struct rollout_client *a_failed, *a_pending, *a_critical;
 };
@@ -596,9 +601,8 @@ struct rollout_gate_result rollout_gate_parse_response(const struct rollout_gate
 
 /* ---- the engine ---- */
 
-enum {
-    ROLLOUT_BUILTIN_GATES = 2
-}; /* the built-in clients and health gates precede the plan's gates */
+/* The two built-in gates, "clients" and "health", precede the plan's gates. */
+enum { ROLLOUT_BUILTIN_GATES = 2 };
 
 /* The leader's in-memory state for a rollout, initially zero. Times are positive values of the
  * leader's monotonic clock, so a new leader restarts the bake time (the observation period after
@@ -664,8 +668,8 @@ struct rollout_region_report {
     int64_t units, others;
     /* Hash bound that the next wave needs in that region; 0 if the wave matches no client there. */
     int64_t goal;
-    /* Which clients the next wave would cover in that region, along with `goal`. NULL if it covers
-     * all matching clients whose hash is below `goal`. */
+    /* Narrows down which of that region's clients the next wave would cover. If NULL, the wave
+     * covers all matching clients whose hash is below `goal`. */
     const struct rollout_selection *selection;
     /* A client group in that region that the next wave must include, so that someone acknowledges
      * the new values. Holds the group's hash bucket + 1, or 0 if none is needed. */

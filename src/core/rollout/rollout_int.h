@@ -20,8 +20,8 @@ double rollout_parse_double(struct span number); /* Returns NaN if the text is n
 /* ---- labels.c, hours.c, plan.c, view.c ---- */
 
 bool rollout_label_name_valid(struct span name);
-/* Appends "; name=value" if that label is missing and the limits allow. *count is the label
- * total. */
+/* Appends "; name=value" to `out`, unless `labels` already has that name or a limit would be
+ * exceeded. *count is the number of labels so far, and is incremented if one is added. */
 void rollout_label_add_if_missing(struct span labels, struct span name, struct span value,
                                   size_t *count, struct buf *out);
 size_t rollout_labels_count(struct span labels);
@@ -41,7 +41,8 @@ struct rollout_unit {
     bool in, speaks, subscribes;
 };
 bool rollout_is_participant(const struct rollout_client *c);
-/* Iterates over the units. *at is the cursor and starts at 0. Returns false at the end. */
+/* Stores the next client group of `c` in *out. *at is the cursor and starts at 0. Returns false at
+ * the end. */
 bool rollout_next_client_group(const struct rollout_state *s, const struct rollout_census *c,
                                size_t *at, struct rollout_unit *out);
 
@@ -131,8 +132,10 @@ struct rollout_gate_result rollout_evaluate_region_reports(const struct rollout 
 /* ---- registry.c: service records indexed by client and instance ---- */
 
 struct rollout_registry {
-    struct map records; /* by hash of client and instance: a list with one record per user */
-    bool built;         /* the index is built on first use */
+    /* Maps the hash of a client name and instance to a list of service records, one for each user
+     * that registered it. */
+    struct map records;
+    bool built; /* the index is built on first use */
 };
 /* Frees the index. It is built again on its next use. */
 void rollout_service_index_clear(struct rollout_registry *g);

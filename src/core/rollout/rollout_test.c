@@ -20,7 +20,7 @@ static struct span labels(const char *header)
     return rollout_parse_labels_header(span_text(header), &arena, &out) ? SPAN_NONE : out;
 }
 
-/* Sets up a rollout with these JSON fields in its plan and this number of units. */
+/* Sets up a rollout with `units` client groups. `members` holds extra JSON fields for its plan. */
 static void setup(const char *members, int units)
 {
     struct buf b;
@@ -321,7 +321,8 @@ static struct span variant_of(struct span definition, int user)
     return result.reason == FLAG_FAILED ? SPAN("failed") : result.variant;
 }
 
-/* For any two definitions, the mixed flag gives each user the same result as that user's side. */
+/* Merges each pair of flag definitions as an old and a new one. The merged flag must evaluate like
+ * the new definition for users in the rollout, and like the old one for all others. */
 TEST(rollout_a_mixed_flag_is_one_side_for_each_user)
 {
 #define ON_OFF "\"variants\":{\"on\":true,\"off\":false}"
@@ -500,7 +501,8 @@ TEST(rollout_a_repeated_passive_job_is_no_crash_loop)
     }
 }
 
-/* Builds the report of a region other than the home, as a new leader there would. */
+/* Rebuilds the report of a non-home region with empty leader state, as after a leader change in
+ * that region. */
 static void report_again(struct rollout_region_report *own)
 {
     struct rollout_leader_state fresh = { 0 };

@@ -1,11 +1,11 @@
 /* Maintains the roster, the list of client processes that have a rollout's new values. Comparing it
  * with the currently known clients (the census) shows which processes have restarted, disconnected,
- * shut down or disappeared. The roster is replicated and names no member, so it survives a change
- * of leader and a client's move to another member.
+ * shut down or disappeared. The roster is replicated and does not record which member a client is
+ * connected to. So it survives a change of leader and a client's move to another member.
  *
  * A restart is counted when a new process replaces one in the same client group (unit). A
- * disconnection is counted only if a member saw the connection end, which a restarted member does
- * not remember. */
+ * disconnection is counted only if a member reports that the connection ended. A member that has
+ * restarted cannot report its earlier connections. */
 #include "base/crc.h"
 #include "base/format.h"
 #include "base/text.h"
@@ -207,8 +207,8 @@ static void count_restart(struct update *u, struct rollout_process *p)
     p->flags &= ROLLOUT_WAS_HEALTHY;
     u->roster->restarts++;
     /* Each restart of a client starts the wave's observation period over, unless the process is in
-     * a crash loop. The plan's errors_max may tolerate the loop, and the wave would then never
-     * end. */
+     * a crash loop. Without that exception, a crash loop that the plan's errors_max tolerates would
+     * keep the wave from ever ending. */
     u->roster->rebakes += p->streak <= ROLLOUT_CRASH_LOOP_RESTARTS;
     u->changed = true;
 }
@@ -402,8 +402,9 @@ static bool lacks_registration(const struct rollout_process *p, const struct rol
            (p->restarts || c->flags & ROLLOUT_ACKED);
 }
 
-/* True if the exit of this process would suggest a problem with the new values. A process that
- * appeared during the wave and was never a healthy instance may just be a one-off job. */
+/* True if the exit of this process would suggest a problem with the new values. False for a process
+ * that appeared during the wave and was never a healthy instance, because it may just be a one-off
+ * job. */
 static bool is_expected_to_stay(const struct rollout_process *p)
 {
     return !p->left_ms && (!(p->flags & ROLLOUT_JOINED_LATER) || p->flags & ROLLOUT_WAS_HEALTHY);

@@ -213,9 +213,10 @@ const char *rollout_apply_command(const struct rollout *r, enum rollout_verb ver
         log_event(next, event);
         if (paused)
             return "it is paused: resume it first";
-        /* The gate "write" means that the write for the next step was refused, which skipping
-         * cannot fix. Say so only if a skip is already pending. A first request goes on to be
-         * checked against the current guards, which may allow the step by now. */
+        /* The rollout is held at the gate "write" if the write for its next step was refused.
+         * Skipping cannot fix that, but return this error only if an earlier skip is still pending.
+         * The first skip request is checked against the current guards instead, because they may
+         * allow the step by now. */
         if (r->state.skip && next->phase == ROLLOUT_HELD && span_is(next->gate, "write"))
             return "its next step is refused, and that cannot be skipped: confman rollout status "
                    "shows the reason";

@@ -1,4 +1,5 @@
-/* Decides which values a caller gets. The hash function and its input must never change. */
+/* Decides whether a caller gets a rollout's old or new values. The decision uses a hash of the
+ * caller's labels. That hash function and its input must never change. */
 #include "base/number.h"
 #include "base/text.h"
 #include "core/flagset/flagset.h"

@@ -158,8 +158,8 @@ int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct ro
     if (!c->limits || w->flags || rollout_wave_covers_all(w) || (!w->count && !w->share) ||
         !count_matching_units(c, s->n_waves))
         return lowest_bound(p, s, c);
-    /* If the wave has no hash limit yet, start the limit at the wave's current bound, so that no
-     * client loses the new values. */
+    /* Clients whose hash is below s->bounds already have the new values. If the wave has no entry
+     * in x->limits yet, start it at that bound, so that those clients keep the values. */
     if (!(x->limited >> s->n_waves & 1))
         x->limits[s->n_waves] = s->bounds[s->n_waves];
     size_t n_picks = x->n_picks;
@@ -432,7 +432,8 @@ static bool hosts_are_inseparable(const struct wave_builder *b,
     return spans_hosts && (missing || (equal && b->regions.n <= 1));
 }
 
-/* Adds the waves for configs. Returns an error message if one matches no client, or NULL. */
+/* Adds the waves for configs. Returns NULL on success, or an error message if a wave matches no
+ * client. */
 static const char *add_for_configs(struct wave_builder *x)
 {
     bool federated = x->regions.n > 1;

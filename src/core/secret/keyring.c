@@ -107,8 +107,9 @@ struct keyring_loss keyring_find_keys_lost_in_conflict(struct span at, struct sp
 }
 
 /* Each era (core/region/era.h) has its own range of version numbers. Some Vault clients store a
- * version in 32 bits, so eras from WIDE_ERAS on get only NARROW_VERSIONS numbers each. A key that
- * uses them up continues in a full-size range above 2^31. */
+ * version in 32 bits. To stay below 2^31 for longer, eras from WIDE_ERAS on get only
+ * NARROW_VERSIONS numbers each. A transit key that exhausts such a small range continues in a
+ * full-size range above 2^31. */
 int64_t keyring_next_version(int64_t last, int64_t era)
 {
     enum { WIDE_ERAS = 10000, NARROW_VERSIONS = 1000 };

@@ -28,7 +28,8 @@ bool keyring_is_transit_key(struct span key);
 struct span keyring_entry_key_prefix(const char *root, struct span at, struct arena *arena);
 
 struct keyring_entry {
-    struct span name, value; /* both empty if there is nothing to keep */
+    /* The store key and value; both empty if there is nothing to archive. */
+    struct span name, value;
 };
 /* Encodes encryption keys for archiving. `at` is the store key of their key ring, and `root` is the
  * prefix under which the returned entry is to be stored. */
@@ -38,15 +39,18 @@ struct keyring_entry keyring_encode_entry(const char *root, struct span at,
 /* Returns the next version number of a transit key whose newest version is `last`. `era` selects
  * the range of numbers reserved for the current home region (core/region/era.h). */
 int64_t keyring_next_version(int64_t last, int64_t era);
-/* Identifies a version of a transit key, whichever root key encrypts it. */
+/* Returns a fingerprint of one version of a transit key. It stays the same if the version is
+ * re-encrypted with another root key. */
 uint64_t keyring_key_fingerprint(const struct secret_key *k);
 /* True if the transit key `before` has a version that `after`, which may be empty, lacks. */
 bool keyring_update_drops_versions(struct span before, struct span after, struct arena *arena);
 
 /* What is lost when a conflict replaces one version of a key ring with another. */
 struct keyring_loss {
-    struct keyring_entry keep; /* the keys that only the loser has, below KEYRING_NEW */
-    bool only_keys;            /* nothing else is lost, so there is no conflict to report */
+    /* An archive entry below KEYRING_NEW, with the encryption keys that only the losing ring
+     * has. */
+    struct keyring_entry keep;
+    bool only_keys; /* archiving `keep` preserves everything, so no conflict is reported */
 };
 /* Computes what is lost when `won` replaces `lost` as the value of the key ring at `at`. `won` is
  * empty if the ring has no value afterwards, and `deleted` is true if a deletion caused that.

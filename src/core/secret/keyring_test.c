@@ -5,7 +5,8 @@
 #define NAMESPACE SPAN("confman/seal/team")
 #define TRANSIT SPAN("confman/transit/orders")
 
-/* Encodes a ring with one key for each letter. Its position is the key's number. */
+/* Encodes a key ring with one encryption key for each letter. The keys are numbered from 1, in the
+ * order of the letters. */
 static struct span ring_of(const char *letters, const char *settings, struct arena *arena)
 {
     struct secret_keys keys = { .items = ARENA_ARRAY(arena, struct secret_key, strlen(letters)),

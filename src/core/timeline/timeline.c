@@ -46,7 +46,7 @@ struct timeline {
     struct timeline_change *items; /* a heap with the oldest change on top */
     size_t n, cap;
     size_t source;   /* index into `sources`: the kind of key being scanned */
-    struct buf from; /* the key to resume at; empty to begin with the first key of its kind */
+    struct buf from; /* the key at which the scan resumes; empty at the start of a source */
     bool cut;
 };
 
@@ -298,7 +298,8 @@ static bool read_secret(const struct kv_version *v, struct secret *out)
     return !v->tombstone && secret_read(kv_value(v), out) == ERR_OK;
 }
 
-/* Returns true if the write has one of the authors that rewrap_author gives. */
+/* True if the server made this write to re-encrypt a secret. Such a write has the author "server"
+ * or "server for USER" (see rewrap_author). */
 static bool is_reencryption(const struct kv *kv, const struct kv_version *write)
 {
     struct span author = kv_author(kv, write);
@@ -313,7 +314,9 @@ bool timeline_write_added_secret_version(const struct kv *kv, const struct kv_ve
         read_secret(write, record) ? secret_find(record, 0) : NULL;
     if (!newest)
         return false;
-    /* Deleting a version or changing a setting advances the record's update time. */
+    /* If the write added the newest version, the secret's update time equals that version's
+     * creation time. Deleting a version or changing a setting would have advanced the update
+     * time. */
     return kv_is_creation(write) ||
            (record->updated_ms == newest->created_ms && !is_reencryption(kv, write) &&
             kv_updated_ms(write) - COMMIT_MS_MAX <= newest->created_ms);

@@ -26,15 +26,15 @@ struct timeline_position {
 struct timeline_change {
     struct timeline_position place; /* revision is 0 if it is no longer known */
     uint32_t sub;                   /* order within the revision */
-    uint8_t line;                   /* enum journal_what, or 0 for a key change */
-    uint8_t row, action;            /* for a key change: enum keys_name, enum timeline_action */
-    bool newest;                    /* true if this is the key's latest write */
-    int64_t version;                /* 0 if the change has no version */
-    struct span scope; /* the environment of a config or flag, or a secret's namespace */
+    uint8_t line;        /* the kind of journal entry (enum journal_what); 0 for a key change */
+    uint8_t row, action; /* for a key change: enum keys_name, enum timeline_action */
+    bool newest;         /* true if this is the key's latest write */
+    int64_t version;     /* 0 if the change has no version */
+    struct span scope;   /* the environment of a config or flag, or a secret's namespace */
     struct span name;
     struct span more; /* details of a journal entry or rollout event */
     struct span by;   /* the author; empty if unknown */
-    struct span why;  /* the change_log text */
+    struct span why;  /* the reason that the author gave for the change (change_log) */
     uint8_t *bytes;   /* the allocation that holds these strings */
     size_t size;
 };
@@ -62,8 +62,8 @@ void timeline_close(struct timeline *t);
 /* Returns true if the caller may see the key. */
 typedef bool timeline_allows(void *context, struct span key);
 
-/* Callbacks for timeline_scan_step: the permission check, and `why`, which finds a change's
- * reason. */
+/* Callbacks through which timeline_scan_step checks the caller's permissions and looks up the
+ * reason for a change. */
 struct timeline_callbacks {
     timeline_allows *may;
     /* Decides whether the caller may see the error text of a rollout's client; see

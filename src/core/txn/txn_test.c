@@ -51,7 +51,8 @@ TEST(txn_writes_only_on_what_was_read)
     EXPECT(writes(&m, &again, 3));
     EXPECT(span_is(kv_value(kv_get(m.kv, SPAN("a"), 0)), "2"));
     EXPECT(!writes(&m, &late, 4));
-    struct buf four = text(&heap, "4"); /* now with a key that was modified after its creation */
+    /* Repeat the test, now that "a" has been overwritten once. */
+    struct buf four = text(&heap, "4");
     struct txn third = { .arena = &arena };
     txn_require_unchanged(&third, m.kv, SPAN("a"));
     txn_put(&third, SPAN("a"), &four);

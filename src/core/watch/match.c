@@ -5,7 +5,7 @@
 
 enum {
     FILTERS = 4,      /* combinations of no_put and no_delete */
-    SEARCH_COST = 20, /* cost of one binary search in sorted changes, in index lookups */
+    SEARCH_COST = 20, /* a binary search of sorted changes costs this many watcher index lookups */
 };
 
 bool watch_change_passes_filters(const struct watcher *w, const struct kv_change *c)
@@ -138,7 +138,8 @@ static size_t run_length(const struct watch_batch *b, size_t n)
     return i < n ? i : n;
 }
 
-/* Sorts the batches by watcher. Each group produced a sorted run, so this merges pairs of runs. */
+/* Sorts the event batches by watcher, with a natural merge sort. The batches of each watched key or
+ * range are already in order. */
 static void sort(struct match *m)
 {
     if (run_length(m->batches, m->n_batches) == m->n_batches)

@@ -14,8 +14,8 @@ struct run {
      * the revision is delivered. */
     struct match *match;     /* the matches so far; NULL unless a large revision is being read */
     struct kv_cursor cursor; /* where to continue reading */
-    int64_t compact;         /* the store's compact revision at the start */
-    struct arena arena;      /* freed in the step after delivery */
+    int64_t compact;    /* the store's compact revision when reading the large revision began */
+    struct arena arena; /* freed one step after the revision's events are delivered */
 };
 
 enum { RUNS = 4 };
@@ -25,12 +25,14 @@ enum { RUNS = 4 };
 struct watch_hub {
     struct alloc *alloc;
     struct index index; /* synced watchers */
-    /* Unsynced watchers that are not reading history now; their next_revision is exact. */
+    /* Unsynced watchers that are not reading history now. Unlike in a struct run, each watcher's
+     * own next_revision gives its exact position. */
     struct index waiting;
     struct entry *turn; /* the next watcher to serve in the circular list of waiting ones */
     struct run runs[RUNS];
     size_t next_run;
-    int64_t n, n_behind, n_waiting; /* n_behind includes n_waiting */
+    /* Counts of all, unsynced and waiting watchers; each includes the next. */
+    int64_t n, n_behind, n_waiting;
     uint64_t seq;
     bool keeps; /* an element of `runs` may still hold memory though it has no watchers */
 };
