@@ -14,7 +14,7 @@ struct crypto_key_type {
     int number;       /* the type's number in Vault's backups */
     enum crypto_family family;
     const char *algorithm; /* OpenSSL's name of the cipher or the curve */
-    size_t bytes;          /* size of the key, of a coordinate, or of the modulus */
+    size_t bytes;          /* size of the key, of an ECDSA coordinate, or of the RSA modulus */
 };
 /* Looks up a key type by name, or by number if name is NULL. Returns NULL if there is no such
  * type. */

@@ -2,9 +2,9 @@
  *
  * The command stays in our process group, so that job control, the terminal and supervisors treat
  * it as if it ran directly. That group may contain unrelated processes, such as the rest of a
- * pipeline, so only our descendants are selected. This includes orphans, because process_signals
- * makes us their parent. It excludes children that we inherited from a shell, as in `proxy & exec
- * confman run`. */
+ * pipeline, so only our descendants are signalled. Orphans still count as descendants, because
+ * process_signals makes us their parent. Children that we inherited from a shell, such as `proxy`
+ * in `proxy & exec confman run`, do not count. */
 #include <dirent.h>
 #include <signal.h>
 #include <stdio.h>

@@ -22,7 +22,7 @@ __attribute__((format(printf, 3, 4))) bool sink_set_error(struct sink_fault *f, 
 enum { POSTGRES_COLUMNS_MAX = 16 };
 struct postgres;
 struct postgres_options {
-    const char *url, *password; /* if password is "", the URL or libpq's files supply it */
+    const char *url, *password; /* an empty password is looked up in the URL or libpq's files */
     int64_t timeout_s;
     bool writes; /* if several hosts are listed, connect only to the primary */
 };

@@ -30,7 +30,9 @@ struct slabs {
     struct alloc heap;
     struct blocks blocks;
     struct slab *partial[SLAB_OBJECT_MAX / 8 + 1]; /* per size, the slabs with free slots */
-    /* `released` holds the empty slabs whose pages were returned to the system. */
+    /* `empty` lists the empty slabs whose pages are still resident, and `released` those whose
+     * pages were returned to the system. `mappings` lists the memory mappings that slabs are cut
+     * from. */
     VEC(void *) empty, released, mappings;
     struct slabs_ahead ahead;
 };

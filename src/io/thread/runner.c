@@ -1,3 +1,4 @@
+/* Threads with their own event loop, and their lock-free mailboxes. */
 #include "io/thread/runner.h"
 #include <errno.h>
 #include <poll.h>
@@ -7,9 +8,9 @@
 #include "base/check.h"
 #include "io/thread/thread_int.h"
 
-/* Threads with their own event loop, and their lock-free mailboxes. The sender pushes onto a stack,
- * and the receiver takes the whole stack at once. Only a push onto an empty stack signals the
- * eventfd, so a busy receiver costs the sender no system call. */
+/* A lock-free queue of messages between two threads. The sender pushes onto a stack, and the
+ * receiver takes the whole stack at once. Only a push onto an empty stack signals the eventfd
+ * (`bell`), so a busy receiver costs the sender no system call. */
 struct mailbox {
     struct letter *_Atomic posted; /* lock-free stack of posted messages, newest first */
     struct letter *taken; /* messages that the receiver has taken off the stack, oldest first */

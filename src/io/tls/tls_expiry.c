@@ -15,8 +15,8 @@ static int64_t earlier(int64_t a, int64_t b)
     return a && (!b || a < b) ? a : b;
 }
 
-/* True if `all` has a later certificate for the same CA. Verification then uses that certificate
- * instead of `ca`. */
+/* True if `all` has a certificate with the same subject and key as `ca` that expires later.
+ * Verification then uses that certificate instead of `ca`. */
 static bool is_renewed(STACK_OF(X509_OBJECT) * all, X509 *ca)
 {
     for (int i = 0; i < sk_X509_OBJECT_num(all); i++) {

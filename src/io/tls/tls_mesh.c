@@ -32,16 +32,16 @@ bool tls_mesh_cert_to_pem(X509 *cert, struct buf *out)
 static int verify(X509_STORE_CTX *store, void *context)
 {
     const struct tls_context *c = context;
-    /* Let the handshake continue in two cases. A mesh certificate is verified after the handshake.
-     * Any other certificate is harmless if no CA is configured, because it then identifies no
-     * user. */
+    /* Skip OpenSSL's verification in two cases. If the certificate claims a mesh identity, it is
+     * verified after the handshake instead. If the listener has no client CA configured, any other
+     * certificate identifies no user, so accepting it is harmless. */
     if (claims_mesh(X509_STORE_CTX_get0_cert(store)) || !(c->o.ca_file || c->o.ask))
         return 1;
     return X509_verify_cert(store);
 }
 
-/* Requests a client certificate. Listing the acceptable roots keeps browsers from offering their
- * users' certificates. */
+/* Makes the TLS handshake request a client certificate. The request lists the acceptable CAs, so
+ * that browsers do not offer their users' unrelated personal certificates. */
 void tls_request_mesh_client_cert(struct tls_context *c, SSL *ssl)
 {
     SSL_CTX_set_cert_verify_callback(c->ctx, verify, c);

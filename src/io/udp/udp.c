@@ -186,7 +186,8 @@ size_t udp_receive(struct udp *u, struct udp_datagram **out)
     return u->n;
 }
 
-/* Keeps the source address but clears the interface index, so that the kernel chooses the route. */
+/* Clears the interface index in a response's PKTINFO control message, so that the kernel chooses
+ * the route. The source address in the control message is kept. */
 static void clear_interface(struct msghdr *m)
 {
     struct cmsghdr *c = CMSG_FIRSTHDR(m);

@@ -115,8 +115,9 @@ static bool add_subject_entry(X509 *cert, int nid, const char *text)
                                       (const unsigned char *)text, -1, -1, 0);
 }
 
-/* Adds the subject and extensions of a CA. Name constraints limit an issuer to the mesh's own
- * services, in case other software trusts the root. */
+/* Adds the subject and extensions of a mesh CA certificate. An intermediate CA gets name
+ * constraints that permit only the mesh's service names. It then cannot vouch for other names, even
+ * if other software trusts the mesh's root. */
 static bool describe_authority(X509 *cert, X509 *signer, const struct x509_cert_spec *o)
 {
     char name[TEXT_MAX], constraints[TEXT_MAX];
