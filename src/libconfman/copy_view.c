@@ -1,9 +1,10 @@
-/* Updates the client's copy of configs that was opened with `resolve`. The server pushes their
- * resolved values as "views" (docs/configs/push.md).
+/* Updates a client's copy of configs when the copy was opened with the option `resolve`, which
+ * replaces references by their values. The server pushes the resolved values as "views"
+ * (docs/configs/push.md).
  *
- * The copy is first loaded with a list request. Views are unavailable if the server is older or
- * sealed, or if the configs are too large. The client then subscribes to the whole environment
- * instead, and reloads the copy after each change. */
+ * The copy is first loaded with a list request. Views are unavailable if the server runs an older
+ * release or is sealed, or if the configs are too large. The client then subscribes to the whole
+ * environment instead, and reloads the copy after each change. */
 #include <stdio.h>
 #include "base/text.h"
 #include "libconfman/confman_int.h"
@@ -76,9 +77,9 @@ void resolved_view_on_error(struct confman_copy *copy, const struct told *t)
         return;
     error_set(&error, CONFMAN_UNAVAILABLE, "%.*s", SPAN_ARG(utf8_truncate(t->detail, 200)));
     copy_failed(copy, &error);
-    /* After an error the copy is normally reloaded with a list request, but that would fail too
-     * while there is no leader. Subscribe again instead, at another endpoint if possible, from the
-     * last revision that the application has seen. */
+    /* If the member has no leader, cancel the reload that was requested above, because its list
+     * request would fail too. Instead subscribe again from the last revision that the application
+     * has seen, at another endpoint if possible. */
     if (span_is(code, err_code(ERR_NO_LEADER))) {
         copy->phase = COPY_FOLLOW;
         copy->seen[OF_CONFIGS] = copy->shown[OF_CONFIGS];

@@ -1,6 +1,7 @@
-/* Fallback endpoints. The endpoints after a semicolon in the list are used only while all preferred
- * endpoints, those before it, are down. Meanwhile a second connection, the scout, probes the
- * preferred endpoints to detect when one is ready again. */
+/* Switches between preferred and fallback endpoints. The endpoint list has the form
+ * "PREFERRED;FALLBACK". The fallback endpoints are used only while all preferred ones are down.
+ * Meanwhile a second connection, the scout, probes the preferred endpoints to detect when one is
+ * ready again. */
 #include "libconfman/confman_int.h"
 
 bool fallback_is_endpoint_allowed(const struct confman *c, int endpoint)
@@ -11,8 +12,9 @@ bool fallback_is_endpoint_allowed(const struct confman *c, int endpoint)
     return true;
 }
 
-/* True if the client can switch back to a preferred endpoint now. Leases and locks are bound to
- * their region, and a write in flight would lose its response. */
+/* True if the client can switch to a preferred endpoint now. It cannot while it has a lease or lock
+ * open, because those exist in only one region. Nor can it while a write is in flight, because the
+ * response would be lost. */
 static bool can_switch_back(const struct confman *c)
 {
     for (const struct rpc *call = c->flying; call; call = call->next)
@@ -21,8 +23,9 @@ static bool can_switch_back(const struct confman *c)
     return !c->tenures;
 }
 
-/* An endpoint that was tried is avoided for MEMBER_AVOID_MS, so that the client does not keep
- * cycling through the endpoints when none can serve it. */
+/* Moves the client to the next preferred endpoint. Endpoints that were tried within the last
+ * MEMBER_AVOID_MS are skipped, so that the client does not keep cycling through them when none can
+ * serve it. */
 bool fallback_switch_endpoint(struct confman *c)
 {
     int64_t now_ms = client_now(c);

@@ -1,7 +1,9 @@
-/* The API for values that merge between regions (CRDTs). For such a key, a PUT to /v1/keys/KEY is
- * an operation on the value (docs/concepts/merging.md). An ordinary key would store the operation's
- * text as its value, so the type of the key's prefix is looked up first. The client caches the
- * type and sends it with each request, which the server refuses if the type has changed. */
+/* The API for values that merge between regions (CRDTs), such as counters and sets. For such a key,
+ * a PUT to /v1/keys/KEY is an operation on the value (docs/concepts/merging.md).
+ *
+ * The same PUT to an ordinary key would store the operation's text as the value. So the client
+ * first looks up the CRDT type of the key's prefix. It caches the type and sends it with each
+ * request. The server refuses the request if the type has changed. */
 #include <stdlib.h>
 #include "libconfman/confman_int.h"
 #include "wire/protobuf/protobuf.h"
@@ -27,7 +29,9 @@ struct merging {
     int64_t number;
     struct confman_value **out;
     enum confman_merging type;
-    bool outdated; /* the cached type may be wrong, and nothing was written */
+    /* True if the attempt failed without writing, and the cached CRDT type of the key may be the
+     * cause. */
+    bool outdated;
 };
 
 void confman_value_free(struct confman_value *value)
@@ -238,9 +242,10 @@ static void write_value(struct merging *m)
     buf_text(&call->id, m->id ? m->id : "");
     call->policy = merging_name(m->type);
     call->writes = true;
-    /* Allow a retry only if the write cannot count twice. An idempotency id ensures that only
-     * within one region, because the other regions do not know the id. So it is not enough if the
-     * client has fallback endpoints, which may be in another region. */
+    /* Allow a retry only if repeating the write is harmless. That always holds for write_number.
+     * Other writes need an idempotency ID, which only the region that received the write remembers.
+     * So they are not retried if the client has fallback endpoints, which may be in another
+     * region. */
     call->repeats = m->write == write_number || (m->id && c->n_preferred == c->n_endpoints);
     if (call_succeeded(m, call))
         decode_value(m, call);

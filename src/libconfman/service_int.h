@@ -49,8 +49,8 @@ struct seat {
 struct stripe {
     /* Number of threads that use this counter set and are reading a load-balancing table now. */
     _Alignas(BALANCE_CACHE_LINE) _Atomic int32_t inside;
-    /* Calls (`calls`) and retries (`again`) in flight that were counted in this stripe. Each is
-     * only one part of the service's total. */
+    /* This stripe's share of the service's calls in flight (`calls`) and retries in flight
+     * (`again`). */
     _Atomic int32_t calls, again;
     _Atomic uint32_t turn;
     _Atomic uint64_t random;
@@ -104,8 +104,9 @@ struct confman_service {
     /* The following fields are used only by the library's background thread. */
     struct alloc alloc;
     int64_t wait_ms; /* Time until the background thread must next work on this service. */
-    /* look_ms is the time at which to check again which failing instances are ejected from load
-     * balancing. */
+    /* `id` identifies the subscription. The other fields are the times at which to subscribe again
+     * (not_before_ms), review the ejected instances (look_ms), decay the measured latencies
+     * (forget_ms) and write the cache file (save_ms). */
     int64_t id, not_before_ms, look_ms, forget_ms, save_ms;
     int failures;
     /* changed: the load-balancing table must be rebuilt. known: the list of instances has been

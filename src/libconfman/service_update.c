@@ -8,7 +8,7 @@
 
 enum {
     RESOLVE_MS = 30000,      /* interval between lookups of a host name */
-    RESOLVE_RETRY_MS = 5000, /* interval after a failed lookup */
+    RESOLVE_RETRY_MS = 5000, /* retry delay after a failed DNS lookup */
     RESOLVE_RUNNING = -1,    /* the value of resolve_ms while a lookup is running */
 };
 

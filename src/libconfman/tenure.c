@@ -1,7 +1,9 @@
-/* Keeps leases alive on the client thread, along with the lock or leadership attached to them. A
- * lease is granted, renewed three times per TTL, and finally revoked. A lock or leadership is
- * requested with the lease, in one call that the server completes when the client acquires it. As
- * in etcd's recipe, that call can be retried with the same lease. */
+/* Keeps leases alive on the library's background thread, along with the lock or leadership attached
+ * to them. A lease is granted, renewed three times per TTL, and finally revoked.
+ *
+ * To acquire a lock or leadership, the client sends one Lock or Campaign request that names the
+ * lease. The server responds once the client has acquired it. As in etcd, that request can be
+ * retried with the same lease. */
 #include <stdlib.h>
 #include "libconfman/tenure.h"
 #include "wire/protobuf/etcd_pb.h"
