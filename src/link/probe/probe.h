@@ -1,10 +1,10 @@
 /* probe: the requests that a member sends to check an instance's health, and how it evaluates the
- * responses.
+ * responses. This module does no I/O.
  *
- * HTTP: 2xx passes, 429 warns, anything else is critical. gRPC: grpc.health.v1.Health/Check must
- * return SERVING. H2PING: an HTTP/2 PING must be acknowledged. UDP: a datagram must be answered.
- * TCP: connecting is enough. All but UDP also work over TLS, which the caller provides. This
- * matches Consul's checks (agent/checks/check.go). Pure. */
+ * An HTTP check passes on 2xx, warns on 429, and is critical otherwise. A gRPC check passes if
+ * grpc.health.v1.Health/Check returns SERVING. An H2PING check needs an acknowledged HTTP/2 PING, a
+ * UDP check needs a reply, and a TCP check only has to connect. All but UDP also work over TLS,
+ * which the caller provides. This matches Consul's checks (agent/checks/check.go). */
 #pragma once
 #include <stdbool.h>
 #include <stddef.h>
@@ -57,7 +57,9 @@ struct probe_options {
     struct span body;           /* request body, for HTTP and UDP checks */
     const struct span *headers; /* HTTP: "Name: value" */
     size_t n_headers;
-    bool status_only; /* the output leaves out the HTTP body and the gRPC message */
+    /* If true, the check's output shows only the status, without the HTTP body or the gRPC error
+     * message. */
+    bool status_only;
 };
 /* Returns an error message if the request cannot be sent, or NULL if it is valid. */
 const char *probe_validate_options(const struct probe_options *w);

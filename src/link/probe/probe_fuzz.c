@@ -24,7 +24,8 @@ static void run_check(struct alloc *heap, enum probe_kind kind, struct span in, 
     buf_close(&says);
 }
 
-/* Follows the same location twice, so that the second base is also made from the input. */
+/* Follows a redirect to `location` twice. The second redirect is resolved against the result of the
+ * first, so the base URL is fuzzed too. */
 static void follow(struct alloc *heap, struct span location)
 {
     struct probe_target t;

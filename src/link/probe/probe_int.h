@@ -11,7 +11,8 @@ bool probe_header_has_name(struct span header, const char *name);
 /* True if the response is complete according to its headers. The response to a HEAD request has no
  * body. */
 bool probe_http_is_complete(struct span response, bool is_head_request);
-/* True if the final status and all headers have arrived, and they are not a redirect. */
+/* True if the final status line and all headers have arrived, and the response is not a
+ * redirect. */
 bool probe_http_has_result(struct span response);
 /* Evaluates a complete or truncated response, and appends its body to `output`. *status points into
  * the response ("200 OK"); it is empty if the response is not HTTP, which fails the check.

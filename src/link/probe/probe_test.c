@@ -180,7 +180,8 @@ TEST(probe_http_requests)
 TEST(probe_redirect_locations)
 {
     static const struct {
-        const char *location, *authority, *path; /* no authority: it is not followed */
+        /* A row without `authority` is a redirect that must not be followed. */
+        const char *location, *authority, *path;
     } table[] = {
         { "g", "a", "/b/c/g" },
         { "./g/", "a", "/b/c/g/" },

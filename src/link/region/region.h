@@ -1,9 +1,9 @@
-/* region: the protocol between members of two regions (docs/internals/formats/region-link.md).
- * Pure.
+/* region: the protocol between members of two regions (docs/internals/formats/region-link.md). This
+ * module does no I/O.
  *
- * Each frame travels inside one REGION frame of link/peer, which supplies the length and checksum.
- * The member that opens a connection subscribes and receives records; both sides send
- * heartbeats. */
+ * Each frame of this protocol is wrapped in one REGION frame of link/peer, which supplies the
+ * length and checksum. The member that opens a connection subscribes to the other region's
+ * replication records. Both sides send heartbeats. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -59,7 +59,9 @@ enum feed_fault {
     FEED_OVERLOADED,
     FEED_NO_SPACE,
     FEED_WRONG_CLOCK,
-    FEED_FENCED, /* a home region that is not confirmed by a majority of regions */
+    /* The sender is a home region, but lacks the home lease that a majority of regions must
+     * grant. */
+    FEED_FENCED,
     FEED_FAULTS,
     /* The sender is a cluster on standby, for example after a restore. It does not yet act as its
      * region, so its heartbeats say nothing about that region's state. */

@@ -20,14 +20,16 @@ enum { ENABLED = AUTHOR + 1, PERCENTAGE, USERS, DEFINITION }; /* further columns
     "key, environment, version, updated_at, updated_by, value, value_type, change_log"
 /* clang-format off */
 #define SAME_NAME(row, name) row "." name " = r.n AND " row ".environment = r.e"
-/* Deletes the rows of deleted names, which are passed with version 0. A table that another program
- * filled may have several versions of a name; all but the newest are deleted too. */
+/* Deletes the rows of deleted configs or flags; the caller marks these with version 0. For the
+ * other names in the batch, it deletes all rows but the newest. Several rows for one name can exist
+ * if another application has filled the table. */
 #define DELETE(table, name) \
     "DELETE FROM " table " t USING unnest($1::text[], $2::text[], $3::bigint[]) AS r(n, e, v) " \
     "WHERE " SAME_NAME("t", name) " AND (r.v = 0 OR EXISTS (SELECT FROM " table " o WHERE " \
     SAME_NAME("o", name) " AND o.version > t.version))"
-/* Updates existing rows in place, so that their ids, other columns and foreign keys stay, and
- * inserts the rest. ON CONFLICT would need a unique index on the name, which the tables lack. */
+/* Updates the rows that exist, and inserts the missing ones. Updating in place preserves a row's
+ * ID, its other columns and the foreign keys that refer to it. ON CONFLICT cannot be used, because
+ * the tables have no unique index on the name. */
 #define UPSERT(table, name, last_type, columns, values) \
     "WITH r AS (SELECT * FROM " ARRAYS ", $9::" last_type "[]) " \
     "AS r(n, e, v, t, b, c6, c7, c8, c9)), " \
@@ -46,8 +48,9 @@ static const struct plan {
     size_t columns;
     const char *sql;
 } plans[SINK_STATEMENTS] = {
-    /* Overwrite a history row that has the same version number. Numbers repeat only if the store
-     * was restored from a backup or has forgotten the key. */
+    /* Insert the history rows, overwriting any row with the same key and version. A config's
+     * version numbers repeat only if confman was restored from a backup, or no longer has any
+     * record of the key's earlier versions. */
     { false, false, false, 8,
       "INSERT INTO configuration_history (" CONFIG_COLUMNS ") SELECT * FROM " ARRAYS ") "
       "ON CONFLICT (key, environment, version) DO UPDATE SET value = excluded.value, "
@@ -129,8 +132,9 @@ static void write_users(const struct jdoc *users, struct buf *out)
     buf_u8(out, '}');
 }
 
-/* Writes the flag's percentage, rounded down: 100 for a simple on/off flag, none if it has
- * rules. */
+/* Writes the value for the flag's `percentage` column. An explicit percentage is rounded down.
+ * Without one, the value is 0 for a flag with target users and 100 for a simple on/off flag.
+ * Nothing is written for other flags, such as those with targeting rules. */
 static void write_percentage(const struct jdoc *flag, struct buf *out)
 {
     const struct jdoc *given = jdoc_get_typed(flag, "percentage", JDOC_NUMBER);

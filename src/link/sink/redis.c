@@ -22,9 +22,10 @@ static void begin_key(struct writer *w, const struct feed_change *c, struct span
 }
 
 /* Appends the command that stores or deletes one Redis key. A config has two keys: config:NAME:ENV
- * for its value and config:version:NAME:ENV for its version. A config named "version:a" would
- * collide with the version key of "a", so a ":" or "%" after a leading "version" in the name is
- * percent-encoded. */
+ * for its value and config:version:NAME:ENV for its version.
+ *
+ * A config named "version:a" would collide with the version key of config "a". So if a name starts
+ * with "version:" or "version%", that ":" or "%" is percent-encoded. */
 static void store(struct writer *w, const struct feed_change *c, struct span infix,
                   struct span value)
 {

@@ -1,8 +1,9 @@
 /* Decides when a sink next checks its target. */
 #include "link/sink/sink.h"
 
-/* Uses the shorter of the last two durations. Otherwise one run that waited for a lock or an
- * election would delay the next check by a multiple of that wait. */
+/* The pause is computed from the shorter of the task's last two durations. Otherwise a single slow
+ * run, such as one that waited for a lock or an election, would delay the next run by `factor`
+ * times that wait. */
 void sink_schedule_next(struct sink_schedule *s, int64_t start_ms, int64_t now_ms,
                         int64_t interval_ms, int64_t factor)
 {

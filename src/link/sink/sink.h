@@ -26,14 +26,17 @@ struct sink_settings {
     const char *properties[2 * SINK_PROPERTIES_MAX + 1];
     size_t n_environments, n_properties;
     int64_t ttl_s, partitions, lease_s, interval_ms, timeout_s, batch_bytes;
-    int64_t check_s; /* -1 if it was not given */
+    /* Interval between comparisons of the target with the cluster; 0 for never, -1 for the
+     * default. */
+    int64_t check_s;
     bool flags, overwrite;
     uint32_t given; /* one bit for each setting that was given */
     /* Filled in by sink_settings_finalize. */
     enum sink_type type;
     struct sink_url url;
 };
-/* The settings functions that return a string return an error message, or NULL on success. */
+/* sink_settings_init sets the defaults. The other sink_settings functions return NULL on success,
+ * and otherwise an error message. */
 void sink_settings_init(struct sink_settings *s);
 const char *sink_settings_set(struct sink_settings *s, struct span name, struct span value,
                               struct arena *arena);
@@ -74,8 +77,8 @@ struct sink_entry {
     struct sink_entry *next, *same_hash;
     struct span environment, key;
     bool flag, present;
-    /* Set when a comparison with the cluster has accounted for this entry of the sink's target, for
-     * example by finding the same version there. */
+    /* Used while the sink compares its target with the cluster. True once this entry has been
+     * checked, for example because the cluster has the same version. */
     bool verified;
     int64_t version, updated_ms;
     uint64_t digest; /* a hash of the value, in the form in which the target stores it */
@@ -91,7 +94,8 @@ struct sink_set {
 void sink_entries_open(struct sink_set *s, struct alloc *alloc);
 void sink_entries_close(struct sink_set *s);
 struct sink_entry *sink_entries_find(const struct sink_set *s, const struct feed_change *c);
-/* Stores the change as the newest version of its config or flag. Returns its entry. */
+/* Records the change in the set, as the newest version of its config or flag. Returns the set's
+ * entry for that config or flag. */
 struct sink_entry *sink_entries_put_change(struct sink_set *s, const struct feed_change *c);
 
 /* ---- PostgreSQL ---- */
