@@ -175,17 +175,17 @@ static void backups_tick(struct node *n)
     b->found_s = b->newest_s;
     b->interval_s = n->params.backup_interval_s;
     b->wanted_bytes = member_bytes + (scans ? size : 0);
-    /* If the clock may be wrong, still write the backup, but do not delete older backups in its
-     * favor. */
+    /* If the clock may be wrong, so may the new backup's timestamp. Write the backup anyway, but do
+     * not delete older ones to enforce --backup-keep. */
     b->folder.keep = replica_clock_is_trusted(n) ? (size_t)n->params.backup_keep : SIZE_MAX;
     submit(b, scans ? scan_run : trim_run, scans ? scan_done : trim_done);
 }
 
 /* ---- the overdue alarm ---- */
 
-/* True if the newest backup is older than two intervals. A new leader reports that only after its
- * own attempt has failed or hung. A backup skipped for lack of space is reported at once, because
- * waiting will not fix it. */
+/* True if the leader should raise the alarm for overdue backups. Its own last attempt must have
+ * failed or hung, so a new leader gets to try first. The newest backup must also be older than two
+ * intervals, unless the attempt was skipped for lack of space, which waiting will not fix. */
 static bool is_overdue(const struct backups *b)
 {
     const struct node *n = b->node;

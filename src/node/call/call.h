@@ -32,7 +32,8 @@ struct txn;
 struct vault_work;
 struct watch_batch;
 
-/* Describes the state from which a response was read, if encoding that response takes a while. */
+/* The store revision and consistency headers at the time of a read. They are saved for a response
+ * that is encoded later, when the store may have changed. */
 struct read_point {
     int64_t revision;
     struct http_header headers[REGIONAL_HEADERS_MAX];
@@ -47,7 +48,8 @@ enum {
     SLACK_BYTES = 512 << 10,
 };
 
-/* The protocols whose state is used outside their own module. */
+/* Identifies the type of call->protocol. Only the protocols whose per-call state is used by other
+ * modules have a value of their own. */
 enum call_api { CALL_API_OTHER, CALL_API_FLAGD, CALL_API_GATEWAY, CALL_API_MCP, CALL_API_VAULT };
 
 /* The data that is saved at the start of a call for the slow request log. */
@@ -69,13 +71,15 @@ struct call {
     struct net_stream own_stream;
     struct arena arena; /* holds a REST request and its response */
     struct rest_call *rest;
-    /* The request as parsed by a network thread, which owns the memory of `http` and `rest`; NULL
-     * if the main thread parsed it. */
+    /* The request as parsed by a network thread; NULL if the core thread parsed it. If set, `http`
+     * and `rest` point into this object's memory. */
     struct net_preparsed *preparsed;
     void *protocol;             /* the protocol's own state, in the call's arena; may be NULL */
     enum call_api api;          /* the type of `protocol` */
     struct secret_work *secret; /* in the arena; NULL until a secret operation begins */
-    const struct secrets_responder *secret_responder; /* NULL for REST */
+    /* Callbacks that send the result of a secret operation in Vault's format; NULL for a REST
+     * call. */
+    const struct secrets_responder *secret_responder;
     /* State of a multi-step update of a user or role, in the call's arena; NULL if none is
      * running. */
     struct reach *reach;
@@ -113,8 +117,10 @@ struct call {
     uint8_t consistency; /* enum consistency, from gRPC metadata */
     bool bounded;        /* the caller accepts state up to staleness_ms old */
     int64_t staleness_ms;
-    const struct read_point *read_point; /* NULL unless the response is sent after the read */
-    uint32_t place;                      /* index in the node's list of all calls */
+    /* The revision and headers that call_record_read_point has saved for a delayed response, or
+     * NULL. */
+    const struct read_point *read_point;
+    uint32_t place;             /* index in the node's list of all calls */
     uint32_t standing_place;    /* 1-based index in the list of long-lived calls; 0 if absent */
     size_t answer_bytes;        /* bytes reserved for a large response until it is sent */
     int64_t retry_ms;           /* delay to suggest before a retry; 0 for none */
@@ -225,8 +231,8 @@ void call_refuse_http(struct call *call, enum err e, const char *detail);
  * call_message_end. */
 struct buf *call_message_begin(struct call *call);
 void call_message_end(struct call *call);
-/* Returns an arena, valid for this loop iteration, for a response that a network thread will encode
- * later. Returns NULL if the main thread has to encode the response itself. */
+/* Returns an arena for a response that a network thread will encode later. The arena is valid for
+ * this loop iteration. Returns NULL if the core thread has to encode the response itself. */
 struct arena *call_deferred_arena(struct call *call);
 /* Sends a deferred message, which must be allocated from call_deferred_arena. */
 void call_send_deferred(struct call *call, const struct deferred *d);
@@ -259,9 +265,9 @@ bool call_begin_events(struct call *call, void (*on_text)(struct call *call, str
 void call_free_upgrade_request(struct call *call); /* frees call->http of an open WebSocket */
 void snapshot_handle_rest(struct call *call);
 
-/* flagd streams: call_flagd_send_ready sends the first message, once, and call_flagd_send_changes
- * sends changes. If the flags are too large to send, flagd_call.over is set and the caller must
- * end the call. */
+/* These functions write to a flagd stream. call_flagd_send_ready sends the initial messages, unless
+ * they were already sent. call_flagd_send_changes reports changed flags. If the flags are too large
+ * to send, the field `over` of struct flagd_call is set, and the caller must end the call. */
 void call_flagd_send_ready(struct call *call);
 void call_flagd_send_changes(struct call *call, const struct watch_batch *batch);
 
@@ -271,7 +277,8 @@ void ready_announce_once(struct node *n); /* logs readiness and notifies systemd
 /* Serves requests from a child process's socket as the user root. Takes ownership of the
  * descriptor. */
 void conn_adopt_child_socket(struct node *n, int fd);
-/* Visits the TCP sockets of the newest `most` connections. */
+/* Calls `visit` with the TCP socket of each client connection, newest first, up to a limit of
+ * `most` connections. */
 void conn_each_socket(struct node *n, size_t most, void (*visit)(void *context, int fd),
                       void *context);
 int64_t conn_count(const struct node *n);

@@ -80,7 +80,8 @@ bool call_is_within_max_staleness(struct call *call)
 
 enum err call_apply_consistency(struct call *call, struct request *r)
 {
-    /* Reads of secrets are always linearizable. */
+    /* The client's consistency options apply only to reads. Reads of secrets ignore them and are
+     * always linearizable. */
     bool reads = !request_writes(r) && !(call->rest && call->rest->secret);
     if (call->consistency && reads)
         r->serializable = call->consistency == CONSISTENCY_SERIALIZABLE;

@@ -1,9 +1,10 @@
-/* Deferred responses, which a network thread encodes directly from versions in the store.
+/* Deferred responses, which a network thread encodes directly from key versions in the store.
  *
- * The main thread must not free a version while a network thread may read it. Before a compaction
- * step, and before a checkpoint replaces the state, it therefore waits for the threads to release
- * their versions (net_is_deferred_encoding_done). Until that work is done the main thread encodes
- * responses itself, so a compaction waits for at most one exchange with the threads. */
+ * The core thread must not free a version while a network thread may read it. So before a
+ * compaction step, and before a checkpoint replaces the state, it waits until the network threads
+ * have encoded their pending responses (net_is_deferred_encoding_done). It defers no new responses
+ * until the compaction or replacement is done, so a compaction waits for at most one round trip to
+ * the network threads. */
 #include "node/call/call_int.h"
 
 struct arena *call_deferred_arena(struct call *call)

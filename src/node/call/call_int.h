@@ -27,9 +27,10 @@
 #include "node/call/call.h"
 
 enum {
-    WS_MESSAGE_BYTES = 4096,     /* largest message that a REST WebSocket client may send */
-    GATE_MESSAGES_MAX = 1000,    /* maximum JSON messages in one request body */
-    GATE_EXTRA_BYTES = 64 << 10, /* allowance for the JSON around the largest message */
+    WS_MESSAGE_BYTES = 4096,  /* largest message that a REST WebSocket client may send */
+    GATE_MESSAGES_MAX = 1000, /* maximum JSON messages in one request body */
+    /* Extra bytes allowed in a request to etcd's JSON API, for the JSON syntax around the data. */
+    GATE_EXTRA_BYTES = 64 << 10,
     ACCEPT_PER_TURN = 64,
     DESCRIPTORS_KEPT = 128, /* reserved for files, peers and other non-client use */
 };
@@ -52,29 +53,33 @@ struct serve {
     VEC(struct hashing *) hashings;
     VEC(struct evaluation *) evaluations;
     VEC(struct long_range *) readings;
-    size_t readings_open;              /* number of large range reads that have started */
-    size_t reading_at;                 /* round-robin position among the large range reads */
+    size_t readings_open; /* number of large range reads that have started and not yet finished */
+    size_t reading_at;    /* round-robin position among the large range reads */
     struct encode_queue *encode_queue; /* NULL until the first costly response */
     VEC(struct export_stream *) exports;
     size_t export_at; /* round-robin position in `exports` */
     VEC(struct range_stream *) range_streams;
     size_t range_stream_at;      /* round-robin position in `range_streams` */
     VEC(struct call *) physical; /* compactions waiting for memory to be freed */
-    VEC(struct call *) standing; /* keep-alives and health watches, ended at shutdown */
-    bool health_told;            /* the readiness last sent to health watchers */
+    /* Long-lived calls, such as lease keep-alives and health watches. They are ended at
+     * shutdown. */
+    VEC(struct call *) standing;
+    bool health_told; /* the readiness last sent to health watchers */
     VEC(struct download *) downloads;
     struct backups *backups;               /* NULL if --backup-dir is not set */
     size_t answer_bytes, answer_bytes_max; /* memory of unsent large responses, and its limit */
     size_t queue_bytes_max;                /* limit on the memory of all connection queues */
     bool status_is_public;                 /* an address of --listen-metrics is not loopback */
-    /* True if a listener on a non-loopback address would be unprotected without authentication. */
+    /* True if authentication must be enabled, because nothing else protects some listener on a
+     * non-loopback address. */
     bool auth_needed;
     size_t body_bytes_max; /* request body limit, except for imports */
-    char body_limit[200];  /* the limit as text for error messages */
+    char body_limit[200];  /* error text that states the body size limit */
     struct ws_limits ws_limits, gate_ws_limits;
     struct gateway_access access;
-    /* The call whose REST response is being encoded, and whether a secret was left out of that
-     * response because no read index has been obtained yet. */
+    /* `answering` is the call whose REST response is being encoded. `secret_withheld` is set if a
+     * secret was left out of that response, because the call has not yet waited for the read index
+     * that reading a secret requires. */
     struct call *answering;
     bool secret_withheld;
     bool told_ready;
@@ -110,7 +115,8 @@ struct listener {
     const struct subsystem *own; /* the subsystem that owns this listener, or NULL */
 };
 
-/* This function and listen_open log the reason and return false on failure. */
+/* listen_open_tls sets up TLS for the client listeners, and listen_open opens their sockets. On
+ * failure, both log the reason and return false. */
 bool listen_open_tls(struct node *n);
 bool listen_open(struct node *n);
 void listen_tick(struct node *n); /* reloads certificates that have changed */
@@ -214,11 +220,14 @@ void call_filter_list_by_permission(struct call *call, const struct request *r, 
  * use a struct call_request. */
 void call_await_read_index(struct call *call, enum call_consistency consistency,
                            void (*resume)(struct call *call));
-/* True if the caller has named a consistency level that needs a read index. */
+/* True if the client has explicitly requested a consistency level that needs a read index. */
 bool call_wants_latest_state(const struct call *call);
-/* Queues a gRPC message and returns true if the call must wait for a read index before it opens. */
+/* Buffers a gRPC message if its call has to wait for a read index first, and returns true in that
+ * case. The message is handled after the wait. `first` marks the call's first message, which starts
+ * the wait. */
 bool call_hold_message_for_read_index(struct call *call, struct span message, bool first);
-/* Waits for a read index on a route that may be public. `resume` must authorize the caller. */
+/* Waits for a read index and then calls `resume`. This needs no credential and checks no
+ * permission, so that public routes can use it. `resume` must authorize the caller. */
 void call_await_latest_state(struct call *call, void (*resume)(struct call *call));
 /* Authorizes the requests that are suspended in call_suspend again, and refuses those that have
  * lost their credential or permissions. */
@@ -275,9 +284,9 @@ enum err call_begin_grpc_method(struct call *call, const struct http_request *he
 /* Handles one request message. `decoded` is the result of etcd_decode, or NULL if the message is
  * not decoded yet. */
 void call_handle_grpc_message(struct call *call, struct span message, struct request *decoded);
-/* call_build_headers writes the response's own headers plus the common ones to `out`, which must
- * hold CALL_HEADERS_MAX entries, and returns their number. */
 enum { CALL_HEADERS_MAX = 25 + REGIONAL_HEADERS_MAX };
+/* Copies the `n` headers in `own` to `out`, adds the headers that all responses share, and returns
+ * the total. `out` must hold CALL_HEADERS_MAX entries. */
 size_t call_build_headers(struct call *call, const struct http_header *own, size_t n,
                           struct http_header *out);
 /* Sends the headers of a streamed response. The caller must have checked call_can_stream. */
@@ -303,15 +312,16 @@ void relay_send_grpc_status(struct call *call, int code, const char *text);
 
 /* ---- read consistency and the age of this member's state ---- */
 
-/* Writes the age, region and session headers (at most REGIONAL_HEADERS_MAX) and returns their
- * number. */
+/* Writes the response headers that report the state's staleness, the region and the session token.
+ * Returns their number, at most REGIONAL_HEADERS_MAX. */
 size_t call_build_consistency_headers(struct call *call, struct http_header *out);
-/* Keeps the revision and those headers of this moment, for a response that is sent later. */
+/* Saves the store's current revision and the consistency headers in call->read_point, for a
+ * response that is sent later. */
 void call_record_read_point(struct call *call);
 /* If this cluster is a region, the ID of a server-sent event starts with the region's name. Sends
  * that prefix and returns the rest of the event. */
 struct span call_send_sse_region_prefix(struct call *call, struct span event);
-/* Reads the consistency level and the session from a gRPC call's metadata. */
+/* Reads the consistency level and the cross-region session token from a gRPC call's metadata. */
 enum err call_parse_consistency(struct call *call, const struct http_request *head) MUST_CHECK;
 /* Returns the age of this member's state in ms, as text that is valid for this iteration. */
 struct span call_format_staleness_ms(struct node *n);

@@ -55,7 +55,8 @@ static bool is_sending_body(const struct call *call)
     return call->begun && !call->method && !rest_is_event_stream(call->rest);
 }
 
-/* Calls are freed only at the end of an iteration, so ending one does not reorder the list. */
+/* It is safe to end calls while iterating over the list, because an ended call stays in the list
+ * until the end of the event loop iteration. */
 void call_abort_all(struct node *n)
 {
     for (size_t i = 0; i < n->state.serve->calls.n; i++) {

@@ -11,8 +11,8 @@ void listen_set_mesh_ca_roots(struct node *n, struct span roots)
      * connections are spaced 10 ms apart, because verifying a signature is slow. */
     int64_t at_ms = loop_wall_ms(n->loop);
     for (struct conn *c = n->state.serve->conns; c; c = c->next) {
-        /* If a request arrives before the scheduled time, verify the mesh certificate right
-         * then. */
+        /* Mark the connection, so that its mesh certificate is verified at once if a request
+         * arrives before the scheduled time. */
         c->from.mesh_changed = c->from.mesh;
         if (c->from.mesh && c->mesh_until_ms > at_ms) {
             c->mesh_until_ms = at_ms;

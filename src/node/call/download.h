@@ -19,9 +19,9 @@ enum {
 
 /* Returns false if there are too many downloads or the node has no state yet. */
 bool download_begin(struct node *n, struct call *call);
+struct storage_source;
 /* Opens an up-to-date checkpoint for an internal consumer, such as scheduled backups. The callback
  * owns the source, which is NULL on failure. */
-struct storage_source;
 typedef void download_source_callback(struct node *n, struct storage_source *source);
 void download_open_checkpoint(struct node *n, download_source_callback *on_opened);
 void download_close(struct node *n);

@@ -38,8 +38,9 @@ static int rest_route(const struct call *call)
 static bool takes_several_steps(const struct call *call, const struct request *r)
 {
     int route = rest_route(call);
-    /* On these routes, a write by the server itself creates missing encryption keys. The write of
-     * the secret would follow as a second step. */
+    /* Writing a secret takes two steps if its encryption keys do not exist yet. The first step
+     * creates the keys, and is recognized by having the server's own permissions
+     * (REQUEST_BY_NODE). */
     if (route == ROUTE_SECRET || route == ROUTE_SECRETS)
         return r->auth_revision == REQUEST_BY_NODE;
     if (route == ROUTE_ACCOUNT || route == ROUTE_ROLE)
@@ -47,9 +48,10 @@ static bool takes_several_steps(const struct call *call, const struct request *r
     return route == ROUTE_MESH_ADMIT;
 }
 
-/* Handles a dry run of a flag or sink write that would change nothing, such as deleting a sink that
- * does not exist. These routes learn of that only from the transaction's reply, so this simulates
- * the reply and passes it to the route. Returns true if it has done so. */
+/* Answers the dry run of a flag or sink write that would change nothing, such as deleting a sink
+ * that does not exist. These routes detect such a no-op from the transaction's reply, but a dry run
+ * has no reply. So this function simulates one and passes it to the route. Returns true if it has
+ * answered the call. */
 static bool answer_if_ineffective(struct call *call, const struct request *r)
 {
     struct kv *kv = call->node->machine.kv;

@@ -22,8 +22,8 @@ struct encode_job {
     struct encoded result;
 };
 
-/* Jobs wait here and not in the worker's queue, so that a client that gives up leaves neither work
- * nor memory behind. */
+/* The encoding jobs that wait for a worker thread. They are kept here instead of in the worker's
+ * own queue, so that a job can be dropped and freed as soon as its client gives up. */
 struct encode_queue {
     struct worker *worker;
     VEC(struct encode_job *) waiting;

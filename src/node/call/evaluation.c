@@ -115,7 +115,8 @@ static void on_call_ended(struct call *call)
 
 static const struct work_ops evaluation_work = { .gone = on_call_ended };
 
-/* Returns the end of a step of at most `max` flags. Compiling large flags makes it shorter. */
+/* Returns the index just past the last flag to evaluate in the step that starts at `from`. A step
+ * has at most `max` flags, and fewer if large flags still have to be compiled. */
 static size_t find_step_end(const struct flagset *set, size_t from, size_t max)
 {
     enum { COMPILE_BYTES = 256 << 10 };

@@ -1,7 +1,8 @@
-/* export_stream: encodes an export page by page, between other requests. The file reflects one
- * revision. An export of few configs is sent whole; any other is streamed, and may have any size.
+/* export_stream: encodes an export of configs page by page, and lets other requests run between
+ * pages. All pages are read at the same revision. A small export is sent as one response. A larger
+ * one is streamed, and has no size limit.
  *
- * Like a range stream, it keeps only the key to continue from. */
+ * Between pages, a streamed export remembers its position only by the next key to read. */
 #pragma once
 #include <stdbool.h>
 

@@ -18,8 +18,8 @@ static enum err read_parts(const struct machine *m, struct span user, const stru
         struct kv_range range = *whole;
         struct kv_range_result found;
         *permitted = true;
-        /* A count-only request is made only to learn whether the caller may read anything in the
-         * range. That is now known, and the count itself is not used. */
+        /* Stop without counting. A count-only request is used only to test whether the user may
+         * read anything in the range, and *permitted now answers that. */
         if (whole->count_only)
             break;
         range.key = part.key;

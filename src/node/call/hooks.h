@@ -48,7 +48,8 @@ struct rest_handler {
     /* If set, call_answer_rest calls this with the HTTP response that it has built, provided that
      * the request to the store succeeded. */
     void (*answering)(struct call *call, const struct http_answer *answer);
-    /* If true, a member that may lag waits for a read index before it plans a write. */
+    /* If true, a member whose state may be stale waits for a read index before it builds the write
+     * for this route. */
     bool catches_up;
 };
 

@@ -7,7 +7,9 @@
 /* One range of the request. */
 struct range_part {
     struct kv_ranging *work;
-    size_t measured, size; /* pairs measured so far, and their encoded size */
+    /* The number of key-value pairs whose encoded size has been computed, and the sum of those
+     * sizes. */
+    size_t measured, size;
     /* The encoded parts of the response that come before and after the key-value pairs. */
     struct span head, tail;
     size_t made; /* pairs encoded so far */
@@ -138,9 +140,10 @@ static enum err open_parts(struct long_range *x, const struct request *r)
     return e;
 }
 
-/* True if a new large read must wait until a pending compaction has freed its memory. Running reads
- * pin old versions, so overlapping reads could otherwise delay that forever. Waiting is pointless
- * if something other than these reads pins the store. */
+/* True if a new large read must wait until a pending compaction has freed its memory. A running
+ * read pins old key versions, so a series of overlapping reads could block the compaction forever.
+ * The new read does not wait if the store is pinned only by something else, since waiting would not
+ * help. */
 static bool has_to_wait(const struct node *n)
 {
     struct kv_stats stats;

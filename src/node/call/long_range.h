@@ -1,10 +1,10 @@
 /* long_range: large etcd ranges, alone or in a read-only transaction. They are scanned, counted,
  * sorted and encoded in steps, so that other requests are served meanwhile.
  *
- * A response reflects the state at the start of the read. The store is pinned until the response is
- * encoded: a compaction takes effect at once but frees memory later. A slow client cannot block it:
- * after READING_PIN_MS the rest is encoded regardless of queue space, and new reads wait behind the
- * pending compaction. */
+ * A response reflects the state at the start of the read, so the read pins the store until the
+ * response is encoded. A compaction during that time takes effect at once, but frees its memory
+ * later. A slow client cannot delay this forever: after READING_PIN_MS, the rest of the response is
+ * encoded even if the send queue is full, and new reads wait for the pending compaction. */
 #pragma once
 #include <stdbool.h>
 #include <stddef.h>
@@ -16,7 +16,8 @@ struct request;
 struct reply;
 
 enum {
-    READING_KEYS = 1000,             /* up to this many keys are read inline */
+    /* A range with up to this many keys is read at once instead of in steps. */
+    READING_KEYS = 1000,
     READING_BYTES = 1 << 20,         /* responses up to this size are encoded inline */
     READING_STEP_KEYS = 512,         /* keys processed between two clock checks */
     READING_STEP_BYTES = 64 << 10,   /* bytes encoded between two clock checks */

@@ -1,6 +1,5 @@
-/* The request pipeline; pipeline.h states its rules. advance() lists the steps for a request that a
- * protocol has described. call_dispatch(), at the end, lists them for a plain request to the
- * store. */
+/* The request pipeline; pipeline.h states its rules. advance() runs the steps for a struct
+ * call_request. call_dispatch() runs them for a struct request, a single store operation. */
 #include "api/rest/admin/region.h"
 #include "base/check.h"
 #include "base/hash.h"
@@ -61,8 +60,8 @@ static enum err identify(struct call_request *request, struct request *who)
     if (e != ERR_OK || !auth_enabled(auth))
         return e;
     bool is_user = auth_who(auth, who->author) != NULL;
-    /* A revoked caller must get an error; otherwise permission filtering would give it an empty
-     * list. */
+    /* Fail if the credential or user became invalid during the wait. Otherwise permission filtering
+     * would give the caller an empty list instead of an error. */
     if (again &&
         (login_credential_is_revoked(call, who->author) || (request->was_user && !is_user)))
         return ERR_AUTH_TOKEN;
@@ -73,8 +72,8 @@ static enum err identify(struct call_request *request, struct request *who)
 }
 
 /* True if this member can handle an unseal request. Unsealing needs no permission, so it does not
- * wait for auth changes that a crash left unapplied. Waiting could deadlock: applying
- * them needs a leader, which a sealed member with an expired certificate cannot reach. */
+ * wait for the users and roles to catch up after a crash. Waiting could deadlock: catching up needs
+ * a leader, which a sealed member with an expired certificate cannot reach. */
 static bool can_unseal(const struct node *n)
 {
     return cluster_can_serve_reads(n) ||
@@ -168,9 +167,10 @@ static enum err authorize(struct call_request *request)
     return e;
 }
 
-/* True if the resource counts against its prefix's rate. One that is authorized later, item by
- * item, counts only if the caller has a permission within it. Otherwise anyone could use up another
- * team's rate. A protocol with its own credentials has authorized the request already. */
+/* True if the request is charged to the rate limit of the item's prefix. A CALL_ANYONE or CALL_USER
+ * resource is authorized later, so it is charged only if the caller has some permission under its
+ * key. Otherwise anyone could use up another team's limit. A request with credential_optional is
+ * always charged, because its protocol has already authorized it. */
 static bool counts_against_prefix(const struct call_request *request, struct call_resource item)
 {
     struct node *n = request->call->node;
@@ -208,7 +208,7 @@ enum err call_rate_limit_write(struct call_request *request, const struct reques
     return request->conflicts ? ERR_OK : admit_more_keys(request->call, counted, r);
 }
 
-/* Overload is not checked, since forwarding must work while this region has no leader. */
+/* Skips the overload check, because forwarding must work while this region has no leader. */
 enum err call_rate_limit_forwarded(struct call *call)
 {
     struct request who = { .type = REQUEST_TXN };
@@ -237,8 +237,8 @@ static void advance(struct call_request *request)
         return;
     request->call->audited = false;
     enum err e = authenticate(request);
-    /* Authorize an anonymous caller early, so that a refusal need not wait for the read index.
-     * Catching up could not give such a caller more permissions. */
+    /* Authorize an anonymous caller before the read barrier, so that a refusal need not wait. A
+     * newer state could not give such a caller more permissions. */
     if (e == ERR_OK && request->auth_enabled && !request->user.len && !request->ops->describe)
         e = authorize(request);
     if (e == ERR_OK) {
@@ -285,8 +285,8 @@ static bool raise_quota_alarm(struct call *call)
     return proposed;
 }
 
-/* Returns true if the write exceeds the backend quota. As in etcd's v3rpc/quota.go, such a write
- * raises the alarm, and is refused once the alarm has been applied. */
+/* Refuses a write that exceeds the storage quota, and then returns true. As in etcd's
+ * v3rpc/quota.go, it raises the NOSPACE alarm, and sends the error once the alarm is applied. */
 static bool refuse_over_quota(struct call *call, const struct request *r)
 {
     static const struct work_ops raising = { .replied = on_alarm_raised };
@@ -408,8 +408,8 @@ bool call_may_retry(const struct call *call, unsigned attempts)
            (attempts < CALL_ATTEMPTS_MAX && attempts * call->http.body.len <= CALL_RETRY_BYTES_MAX);
 }
 
-/* Retries a write whose compare failed. The conflicting write has been applied locally, so the
- * retry sees it. Most conflicts end with the first retry, which therefore skips the retry queue. */
+/* Retries a write whose compare failed. This member has applied the conflicting write, so the retry
+ * sees it. The first retry usually succeeds, and therefore skips the retry queue. */
 static void retry(struct call_request *request)
 {
     if (!call_may_retry(request->call, ++request->conflicts)) {
@@ -476,8 +476,7 @@ static bool is_etcd_write(const struct call *call, const struct request *r)
            request_writes(r);
 }
 
-/* True if the call's gRPC or HTTP method suggests a write, and nothing more is known because it was
- * refused early. */
+/* Guesses from its method whether a call that was refused before decoding is a write. */
 static bool has_write_method(const struct call *call)
 {
     const struct grpc_method *m = call->method;
@@ -520,8 +519,8 @@ static void on_read_index(struct call *call, enum err e)
         call_refuse(request, e);
 }
 
-/* Makes a strict request wait for a new read index. One with a maximum staleness may become
- * strict. */
+/* Discards the call's read index, so that a strict request waits for a new one. This includes a
+ * request with a maximum staleness, which becomes strict once that limit is exceeded. */
 static void expire_read_index(struct call_request *request)
 {
     if (request->consistency == CALL_STRICT || request->call->bounded)
@@ -555,8 +554,8 @@ void call_suspend(struct call_request *request, int64_t timeout_ms)
 
 void call_resume(struct call_request *request)
 {
-    /* A request that a committed change wakes is still linearizable. Without a leader, something
-     * else has woken it. */
+    /* A request that is woken by a committed change needs no new read index to stay linearizable.
+     * But if there is no leader, the cause was not a commit, so require a new read index. */
     if (request->stage == CALL_WAITING && !replica_leader_id(request->call->node))
         expire_read_index(request);
     if (request->stage == CALL_RUNNING || request->stage == CALL_WAITING)
@@ -649,7 +648,7 @@ void call_submit(struct call *call, struct call_request *request)
     CHECK(request->ops && request->ops->run && !request->call);
     request->call = call;
     request->timer = (struct loop_timer){ .callback = on_timer, .context = request };
-    /* A nested request does not wait for a read index if its parent has already given up on one. */
+    /* A nested request skips the read index if its parent has given up waiting for one. */
     if (call->work->ops == &busy_ops)
         request->barrier_skipped = ((struct call_request *)call->work)->barrier_skipped;
     call->writes |= request->writes;
@@ -694,7 +693,8 @@ static void submit_barrier(struct call *call, struct call_request *request,
 {
     struct request who = { .type = REQUEST_TXN };
     *request = (struct call_request){ .ops = ops, .consistency = CALL_STRICT, .unmetered = true };
-    /* A credential that is valid now must still be valid after the wait. */
+    /* Require a valid credential after the wait only if the caller has one now. This catches a
+     * revocation during the wait, and still lets other callers reach public routes. */
     request->credential_optional = login_set_request_author(call, &who) != ERR_OK;
     call_submit(call, request);
 }
@@ -709,7 +709,7 @@ void call_await_latest_state(struct call *call, void (*resume)(struct call *call
 
 struct held_messages {
     struct call_request request;
-    struct buf bytes; /* each message follows its length */
+    struct buf bytes; /* the messages, each with a 32-bit length prefix */
 };
 
 static void free_held_messages(struct call_request *request)
@@ -727,11 +727,13 @@ static void run_held_messages(struct call_request *request)
     while (!call->ended && span_u32(&rest, &len) && span_take(&rest, len, &message))
         (call_flagd(call) ? call_flagd_on_request : call_decode_and_dispatch)(call, message);
     if (call->watch && call_gateway(call) && !call->ended)
-        call_gateway_resume(call); /* The gateway does not read its body during a wait. */
+        /* etcd's JSON gateway stopped parsing the request body during the wait. */
+        call_gateway_resume(call);
 }
 
-/* True for the gRPC methods that use this member's state without a read of the store. Clients may
- * send "home" with every call to have their writes forwarded, so it does not apply to Status. */
+/* True if the gRPC call must wait for a read index. Watches, flagd streams, snapshots and Status
+ * use this member's state directly, and wait if the consistency level asks for it. Status ignores
+ * the level "home", which clients may send with every call to have their writes forwarded. */
 static bool method_needs_barrier(const struct call *call)
 {
     enum grpc_kind kind = call->method->kind;
@@ -790,13 +792,12 @@ static bool reads_state(const struct request *r)
            r->type == REQUEST_OBSERVE;
 }
 
-/* True if this member can start the request. A request that goes through the leader does not need
- * this member's state to be complete yet. */
+/* True if this member is ready for the request. Writes and linearizable reads go through the
+ * leader, so they need only the users and roles. Other reads need the complete state. */
 static bool store_is_ready(const struct call *call, const struct request *r)
 {
     const struct node *n = call->node;
-    /* This condition identifies an unseal request: no other action on the seal route has the type
-     * REQUEST_AUTH_STATUS. */
+    /* Unsealing is the only action on the seal route with the type REQUEST_AUTH_STATUS. */
     if (r->type == REQUEST_AUTH_STATUS && call->rest && call->rest->route == ROUTE_SEAL_ACTION)
         return can_unseal(n);
     if (r->type == REQUEST_STATUS || r->type == REQUEST_HEALTH)
@@ -886,8 +887,8 @@ static void store_write(struct call *call, const struct request *r, struct span 
         call_propose(call, r);
 }
 
-/* Membership changes bypass the credential check of ordinary proposals, so the credential is
- * confirmed with a read index first. */
+/* Starts a membership change. It bypasses the credential recheck of ordinary proposals, so it waits
+ * for a read index first if the credential needs that recheck. */
 static void change_members(struct call *call, const struct request *r, struct span message)
 {
     if (login_needs_credential_recheck(call)) {
@@ -925,7 +926,8 @@ void call_on_read_index(struct call *call, enum err e)
     struct request r;
     if (e == ERR_OK)
         e = call_rebuild_request(call, &r);
-    if (e == ERR_OK && changes_members(&r)) { /* The caller may have lost its role meanwhile. */
+    /* Authorize again, because the caller may have lost its role during the wait. */
+    if (e == ERR_OK && changes_members(&r)) {
         e = machine_permits(&n->machine, &r);
         if (e != ERR_OK)
             audit_log_request_outcome(call, &r, e);

@@ -86,12 +86,13 @@ struct call_request;
 /* The callbacks of a request. `run` is required, and so is `committed` if the request calls
  * call_commit; the others may be NULL. */
 struct call_ops {
-    /* Sets the resources if they depend on the state. Called before each authorization. A protocol
-     * with permissions of its own checks them here. An error refuses the request. */
+    /* Called before each authorization, to set request->resources if they depend on the current
+     * state. A protocol that has its own permission model also checks it here. Returning an error
+     * refuses the request. */
     enum err (*describe)(struct call_request *request);
     void (*run)(struct call_request *request);
-    /* Called when the write was applied and its compares succeeded. It has the same options as the
-     * `run` callback: answer, refuse, commit again or wait. */
+    /* Called when the write was applied and its compares succeeded. Like the `run` callback, it
+     * must then answer the call, refuse it, commit another write or wait. */
     void (*committed)(struct call_request *request, const struct reply *reply);
     /* Encodes the error response when any pipeline step refuses the request. If NULL, call_end
      * sends the protocol's default error response. */
@@ -110,7 +111,7 @@ struct call_request {
      * request. */
     struct work work;
 
-    /* The protocol sets these before call_submit. */
+    /* The protocol sets the following fields before call_submit. */
     const struct call_ops *ops;
     void *context;
     const struct call_resource *resources;
@@ -120,19 +121,22 @@ struct call_request {
     /* True if exempt from rate limits, as heartbeats, renewals and status requests are; see
      * call_apply_rate_limits. */
     bool unmetered;
-    bool credential_optional; /* An invalid credential makes the caller anonymous. */
+    /* If true, a caller with an invalid credential is treated as anonymous instead of being
+     * refused. */
+    bool credential_optional;
     /* True for an unseal request. It needs no permissions, so it may run before they are loaded. */
     bool unseals;
     /* If true, call_commit does not replace the author of a REQUEST_BY_NODE write with the
      * caller. */
     bool keeps_author;
 
-    /* The pipeline sets these before it calls ops. */
+    /* The pipeline sets the following fields before it runs the callbacks in `ops`. */
     struct call *call;
-    struct span user;          /* The caller's name; empty if it is anonymous. */
-    bool auth_enabled;         /* If false, authentication is off and every access is allowed. */
-    enum err credential_error; /* With credential_optional: why the caller is anonymous. */
-    bool timed_out;            /* The time limit of the last call_suspend has passed. */
+    struct span user;  /* The caller's name; empty if it is anonymous. */
+    bool auth_enabled; /* If false, authentication is off and every access is allowed. */
+    /* The authentication error that was ignored because credential_optional is set. */
+    enum err credential_error;
+    bool timed_out;       /* The time limit of the last call_suspend has passed. */
     bool barrier_skipped; /* True if a CALL_AVAILABLE request gave up waiting for a read index. */
     unsigned conflicts;   /* Number of commit attempts whose compares have failed. */
 
@@ -165,15 +169,17 @@ void call_detach_request(struct call_request *request);
 /* Audits the refusal of a write, and calls ops->refused. */
 void call_refuse(struct call_request *request, enum err e);
 
-/* Proposes a write, or renews a lease; r need not outlive this function. The write is made in the
- * caller's name, and each key is authorized again when it is applied. If r->auth_revision is
- * REQUEST_BY_NODE, the node writes on the caller's behalf, and the only authorization is that of
- * the request's resources. */
+/* Proposes a write, or renews a lease; r need not outlive this function. Normally the write has the
+ * caller's permissions, and each key is authorized again when the write is applied. If
+ * r->auth_revision is REQUEST_BY_NODE, the write has the server's own permissions instead. The
+ * caller is then authorized only for request->resources. */
 void call_commit(struct call_request *request, const struct request *r);
-/* Proposes a transaction with the server's own permissions, for an authorized request that writes
- * many of them. Unlike with call_commit, several may be in flight at once. The caller must have
- * pushed its own work item (work.h), which receives the replies. If this function fails, the caller
- * must answer the call. */
+/* Proposes one transaction of a request that writes many. The transaction has the server's own
+ * permissions, so the request must already be authorized. Unlike with call_commit, several
+ * transactions may be in flight at once.
+ *
+ * The handler must have pushed its own work item (work.h), which receives the replies. If this
+ * function fails, the handler must answer the call. */
 enum err call_commit_pipelined_txn(struct call_request *request,
                                    const struct kv_txn *txn) MUST_CHECK;
 
@@ -194,16 +200,18 @@ void call_resume(struct call_request *request);
 /* Applies the rate limits to a request that was exempt from them, as when a heartbeat turns out to
  * change something. Fails with ERR_RATE_LIMITED or ERR_TOO_MANY_REQUESTS. */
 enum err call_apply_rate_limits(struct call_request *request) MUST_CHECK;
-/* Applies the per-prefix rate limits, once, to a write whose keys were not known when the call was
- * admitted. `counted` is the request that was charged at admission, or NULL; its limits are not
- * charged again. Fails with ERR_RATE_LIMITED. */
+/* Charges the write `r` to the rate limits of its key prefixes, at most once. Use it if the keys
+ * were not yet known at the pipeline's admit step. `counted` is the request that was charged at
+ * that step, or NULL; the limits that it was charged to are skipped. Fails with
+ * ERR_RATE_LIMITED. */
 enum err call_rate_limit_write(struct call_request *request, const struct request *counted,
                                const struct request *r) MUST_CHECK;
-/* Like call_rate_limit_write, for the authorized keys of a write that takes many transactions. */
+/* Like call_rate_limit_write, but takes a list of keys, for a write that spans many transactions.
+ * The keys must already be authorized. */
 enum err call_rate_limit_keys(struct call *call, const struct request *counted,
                               const struct span *keys, size_t n_keys) MUST_CHECK;
-/* Makes the request adopt the identity that login_set_identity has set. Used by protocols that
- * check their own credentials and therefore set credential_optional. */
+/* Sets the request's user to the one that was passed to login_set_identity. This is for protocols
+ * that check their own credentials, and therefore set credential_optional. */
 void call_adopt_login_identity(struct call_request *request);
 /* Counts a call that is forwarded to another region against its user's rate limit. Fails with
  * ERR_RATE_LIMITED. */

@@ -1,8 +1,9 @@
 /* regional: hooks through which a call interacts with other regions. node/routing implements them.
  *
  * The hooks `head`, `rest`, `message`, `local_read`, `may_subscribe`, `may_stream` and `moved` are
- * called in every cluster, because a lagging member cannot know whether its cluster is a region.
- * The other hooks need a region table or call->regional. */
+ * called even if this member knows of no regions. The member may be lagging, and not yet know that
+ * its cluster has become a region. The other hooks require that a region table exists or that
+ * call->regional is set. */
 #pragma once
 #include <stdbool.h>
 #include "base/err.h"
@@ -17,35 +18,39 @@ struct request;
 
 enum { REGIONAL_HEADERS_MAX = 3 };
 
-/* A hook that returns a bool returns true if it has taken over the call, by answering, forwarding
- * or suspending it. */
+/* Unless its comment says otherwise, a hook with a bool result returns true if it has taken over
+ * the call, by answering, forwarding or suspending it. */
 struct regional_hooks {
     /* Called when the metadata of a gRPC call arrives. */
     enum err (*head)(struct call *call, const struct http_request *head);
-    /* Called when a REST request or a gRPC message has been parsed. go_on resumes the call after a
-     * wait. */
+    /* `rest` is called when a REST request has been parsed, and `message` when a gRPC message has.
+     * If `rest` suspends the call, it later resumes the call through go_on. */
     bool (*rest)(struct call *call, void (*go_on)(struct call *call));
     bool (*message)(struct call *call, struct request *r, struct span message);
-    /* Called before a request of flagd's or Vault's API runs, and before a read of Consul's or
-     * Eureka's API that has a session token. */
+    /* Delays a request while this region's data is too stale for it; go_on then resumes the call.
+     * Called for every flagd or Vault request, and for Consul and Eureka reads that carry a
+     * cross-region session token. */
     bool (*local_read)(struct call *call, void (*go_on)(struct call *call));
-    /* Called before a client's POSTed message is handled. If the message starts a subscription and
-     * this region has not caught up with the call's session token, rejects the call and returns
-     * false. */
+    /* Called before handling a message that a client has POSTed for its push stream. Rejects the
+     * call and returns false if the message starts a subscription, but this region lacks writes
+     * that the call's session token requires. */
     bool (*may_subscribe)(struct call *call);
     /* Called before an xDS stream opens. If this region has not caught up with the call's session
      * token, rejects the call and returns false. */
     bool (*may_stream)(struct call *call);
     /* Returns the session token to send with a subscription's changes, or an empty span. */
     struct span (*push_token)(struct node *n);
-    /* Called before a write is proposed. */
+    /* Called before a write is proposed, to apply the rules for keys that regions share. It may
+     * modify `r`. */
     bool (*propose)(struct call *call, struct request *r);
-    /* Called when applying a write failed, possibly because its home region changed. */
+    /* Called when a write failed with `e` as it was applied. Handles the case that the home region
+     * of the write's keys has changed meanwhile. */
     bool (*moved)(struct call *call, enum err e);
     /* Forwards a write made during a login to the home region. The reply arrives later through
      * call->waiter. */
     bool (*delegate)(struct call *call, const struct request *r);
-    /* Called before a batch that deletes `count` configs or flags. */
+    /* Called before a batch deletes `count` configs or flags. It may refuse the call as a mass
+     * deletion. */
     bool (*deletes)(struct call *call, size_t count);
     /* Validates the dry run of a request that overrides flags in one region only
      * (rest->override_region). Such a request may only switch flags off. */
@@ -55,13 +60,14 @@ struct regional_hooks {
      * the call instead of forwarding it. */
     void (*consul)(struct call *call, struct span region, int64_t wait_ms,
                    void (*done)(struct call *call, enum err e, const struct http_answer *a));
-    /* True if this region's copy of the users and roles is too stale, so that only root is
-     * admitted. */
+    /* True if this region's copy of the users and roles is too stale to be trusted. All users
+     * except root are then refused. */
     bool (*distrusts)(const struct node *n);
-    /* True if this region, the home of `key`, may lack GLOBAL_QUORUM writes of an earlier home. */
+    /* True if this region has become the home region of `key`, but may be missing writes that a
+     * previous home region acknowledged with GLOBAL_QUORUM. */
     bool (*may_lack_writes)(const struct node *n, struct span key);
-    /* Writes the extra response headers or trailers, including the age, and returns their
-     * number. */
+    /* Writes the region-related response headers or gRPC trailers to `out`, including the one that
+     * reports staleness. Returns their number. */
     size_t (*headers)(struct call *call, struct http_header *out);
 };
 

@@ -7,7 +7,8 @@
 
 enum {
     SLOW_LOG_LINES_MAX = 10, /* per second; further slow requests are only counted */
-    /* Path segments logged for other products' APIs. Later segments can contain tokens. */
+    /* For paths outside confman's REST API, only this many leading segments are logged, because
+     * later ones can contain access tokens. */
     SAFE_SEGMENTS = 3,
     COARSE_FROM_US = 100000,
 };
@@ -69,7 +70,8 @@ void slow_log_set_key(struct call *call, const struct request *r)
         append_subject(&call->slow, first_key_of_txn(&r->txn));
 }
 
-/* Returns the key of a gRPC call, or the method and path of another call. */
+/* Returns the text that identifies the request in the log: the key for a gRPC call, or the method
+ * and path for an HTTP call. A path outside the REST API is cut after SAFE_SEGMENTS segments. */
 static struct span subject_of(const struct call *call)
 {
     struct span s = span_of(call->slow.subject, call->slow.len);

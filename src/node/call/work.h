@@ -28,8 +28,8 @@ struct work_ops {
     void (*read)(struct call *call, enum err e);
     /* The request has been executed, or has failed with reply->err. */
     void (*replied)(struct call *call, const struct reply *reply);
-    /* Receives the reply to a request whose call has already ended. In that case the `gone`
-     * callback is not called. */
+    /* Receives the reply to a proposal if the call has ended while the proposal was pending. It
+     * then runs instead of the `gone` callback. */
     void (*late)(struct call *call, const struct reply *reply);
     /* The call has ended. Releases everything outside the call's arena. */
     void (*gone)(struct call *call);

@@ -34,8 +34,9 @@ struct running {
     int64_t id;
     struct buf from; /* The key at which the search for the batch's next stored step continues. */
     int flying;
-    int64_t again_ms;        /* the batch is skipped until this time */
-    int64_t ending_revision; /* revision of the header that a proposed final state replaces */
+    int64_t again_ms; /* the batch is skipped until this time */
+    /* The revision that the batch's header record had when its final state was last proposed. */
+    int64_t ending_revision;
 };
 
 struct batches {
@@ -103,9 +104,11 @@ static const char *rejection_text(struct node *n, const struct outcome *out)
     return arena_text(&n->turn, span_text(text));
 }
 
-/* Builds and validates the transaction for the batch's next step, in r. Returns NULL on success, or
- * the reason for rejecting it. The compare and the last two operations concern the batch's own
- * bookkeeping keys, so they are exempt from the author's permission check. */
+/* Builds and validates the transaction for the batch's next step, in `r`. Returns NULL on success,
+ * or the reason why the step is rejected.
+ *
+ * The step is authorized as the batch's author. That check leaves out the transaction's compare and
+ * its last two operations, which only touch the batch's bookkeeping keys. */
 static const char *make_step(struct node *n, const struct batch *b, const struct kv_version *next,
                              struct request *r)
 {
@@ -227,9 +230,9 @@ static bool propose_step(struct node *n, struct running *r, struct flight *f)
         if (r->flying)
             return false;
         bool from_begin = !r->from.len;
-        /* No step is left after the cursor. Scan again from the batch's start, because a step whose
-         * proposal failed is still in the store. The batch is done when such a scan finds
-         * nothing. */
+        /* There is no stored step after r->from. An earlier step may still be stored because its
+         * proposal failed, so scan again from the start. The batch is done when a scan from the
+         * start finds no step. */
         buf_reset(&r->from);
         if (from_begin)
             put_state(n, &b, BATCH_DONE, NULL);
@@ -300,7 +303,8 @@ static bool step(struct node *n)
     if (!replica_is_home_region_leader(n) || !cluster_can_serve_reads(n) ||
         loop_now_ms(n->loop) < b->again_ms)
         return false;
-    /* Wait while the alarm is raised, because no step and no final state could be written. */
+    /* Pause all batches while the NOSPACE alarm is raised. The store would refuse their steps, and
+     * also the write that marks a batch as stopped. */
     if (alarm_any(&n->machine.alarms, ALARM_NOSPACE))
         return false;
     if (!b->looked)

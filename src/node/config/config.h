@@ -20,9 +20,9 @@ extern const struct subsystem config_subsystem, batches_subsystem;
 
 struct flagsets *config_get_flag_cache(const struct node *n);
 struct rollout_index *config_get_rollout_index(const struct node *n);
+struct config_callbacks;
 /* config_fill_callbacks fills in the node's schemas, references and rollouts, against which config
  * requests are validated. The caller sets the other fields. */
-struct config_callbacks;
 void config_fill_callbacks(const struct node *n, struct config_callbacks *callbacks);
 /* For config_callbacks.list_state. */
 uint64_t config_list_state_hash(const struct node *n, struct span user);
@@ -96,16 +96,16 @@ struct audit_found {
     struct span last;
 };
 typedef void audit_done(void *context, const struct audit_found *f);
+struct audit_query;
 /* audit_start_search searches the audit log on the thread that writes it. The query must stay valid
  * until the done callback is called. Fails with ERR_AUDIT_OFF or ERR_OVERLOADED. */
-struct audit_query;
 enum err audit_start_search(struct node *n, const struct audit_query *query, audit_done *done,
                             void *context) MUST_CHECK;
 /* Logs a write that has not been proposed: as rejected with e, or as "asked" if e is ERR_OK. */
 void audit_log_request_outcome(struct call *call, const struct request *r, enum err e);
+struct call_resource;
 /* audit_log_rejected_write logs a write to these resources that was refused before it was proposed.
  * It does nothing if the call has already been logged (call->audited). */
-struct call_resource;
 void audit_log_rejected_write(struct call *call, const struct call_resource *resources,
                               size_t count, enum err e);
 /* Logs a request that is refused for its size. It may be a write that was never decoded. */

@@ -36,7 +36,8 @@ struct audit {
     int64_t nobody_ms;
     int nobody_lines;
     bool busy, failed;
-    bool reopen_wanted;         /* owned by the event loop */
+    /* True if the log file should be reopened. Only the event loop accesses this field. */
+    bool reopen_wanted;
     bool reopening;             /* the pending job reopens the file instead of writing */
     struct audit_search *asked; /* searches not yet submitted to the worker */
     size_t searches;            /* queued and running searches */
@@ -81,8 +82,9 @@ struct asker {
     struct span author;
 };
 
-/* Both functions set the request's author and check that user's permissions for the request.
- * context is a struct asker; authorize_as_author takes the user from it. */
+/* Both functions set r->author to a user, and check that the user is allowed to make the request.
+ * `context` points to a struct asker. authorize_as_author takes the user from that struct, and
+ * authorize_as_user from `user`. */
 enum err authorize_as_author(void *context, struct request *r);
 enum err authorize_as_user(void *context, struct span user, struct request *r);
 /* Returns the callbacks that validate a write on the author's behalf. They point to `a`. */

@@ -23,9 +23,9 @@ void consul_get_or_build_response(struct consul_query *q, const struct catalog *
 {
     struct node *n = q->owner->node;
     struct shares *all = &n->state.consul->shares;
-    /* A cached response is valid while `state` is unchanged. X-Consul-Index is normally enough for
-     * that. The list of services can change slightly before its index does, so it needs a catalog
-     * revision as well. */
+    /* A cached response is reused while the two numbers in `state` are unchanged. The first is the
+     * response's X-Consul-Index. The second is a catalog revision, used only for the list of
+     * services, whose content can change without a new X-Consul-Index. */
     bool list = q->call.op == CONSUL_CATALOG_SERVICES;
     uint64_t state[2] = { consul_compute_response_index(&q->call, c),
                           list ? (uint64_t)catalog_node_list_revision(c, q->call.name_space) : 0 };

@@ -160,11 +160,12 @@ static void respond_with_entries(const struct config_query *c, const struct conf
     arena_close(&scratch);
 }
 
-/* Responds if the configs have changed or the wait has expired. X-Consul-Index is the revision of
- * the last write that may have changed the result, but is not lower than the client's index.
+/* Responds to a blocking query if the configs have changed or the wait has expired. X-Consul-Index
+ * is the revision of the last write that may have changed the result, or the client's ?index if
+ * that is higher.
  *
- * If the client's index is still ahead of the store after a read barrier, the cluster was restored
- * from a backup, and the client's index is ignored. */
+ * The client's ?index is ignored if it exceeds the store's revision even after a read barrier,
+ * because the cluster must then have been restored from a backup. */
 static bool respond(struct config_poll *p, const struct config_poll_result *r)
 {
     struct config_query *c = (struct config_query *)p;
@@ -207,7 +208,8 @@ static struct span cut(struct span *rest, uint8_t separator)
     return part;
 }
 
-/* Returns what follows PREFIX/ENVIRONMENT[:FORMAT]/. format->data is NULL without a colon. */
+/* Splits a Consul key of the form PREFIX/ENVIRONMENT[:FORMAT]/REST, and returns REST. format->data
+ * is NULL if the key has no ":FORMAT". */
 static struct span split_key(const struct node *n, struct span key, struct span *environment,
                              struct span *format)
 {

@@ -408,7 +408,8 @@ static void refused(struct call_request *request, enum err e)
     consul_respond(q->owner, &a);
 }
 
-/* Revokes the lease of a session whose creation has failed. The client has no ID to destroy it. */
+/* Revokes the lease that was granted for a session whose creation then failed. The client cannot
+ * clean up the lease itself, because it never received a session ID. */
 static void revoke_unused_lease(const struct consul_query *q)
 {
     struct node *n = q->owner->node;
@@ -451,7 +452,8 @@ static struct call_resource service_key(struct consul_query *q, struct span name
                                          catalog_escape_name(name, arena), arena);
 }
 
-/* Returns the service behind a prepared query or an instance ID, or an empty name. */
+/* Returns the name of the service that a request refers to through a prepared query or an instance
+ * ID. Returns an empty span if there is no such service. */
 static struct span find_indirect_service(struct consul_query *q)
 {
     struct node *n = q->owner->node;
@@ -467,7 +469,8 @@ static struct span find_indirect_service(struct consul_query *q)
     return i && i->service ? catalog_service_name(i->service, &n->turn) : SPAN_NONE;
 }
 
-/* Makes a lookup that does not name its service count against that service's rate limit too. */
+/* For a lookup by prepared query or instance ID, finds the service and adds it to the request's
+ * resources. The lookup then counts against that service's rate limit, like a lookup by name. */
 static enum err describe_indirect_lookup(struct call_request *request)
 {
     struct consul_query *q = request->context;
@@ -502,10 +505,10 @@ static void describe_lookup(struct consul_query *q)
     q->request.unmetered = servers || op == CONSUL_STATUS_LEADER || op == CONSUL_STATUS_PEERS;
 }
 
-/* Describes a registration to the pipeline. Normally authorization and rate limits are left to
- * registry_write, which applies them to each instance. But /v1/catalog/register writes the node
- * before the service. Its service's rate limit is therefore applied up front, so that a refused
- * request has not changed the node. */
+/* Fills in q->request for a registration. Normally registry_write authorizes and rate-limits each
+ * instance as it writes it. But /v1/catalog/register writes the node first, so a refusal of the
+ * service would come after the node had changed. For that endpoint, the service's rate limit is
+ * therefore checked before any write. */
 static void describe_registration(struct consul_query *q)
 {
     bool service = q->call.entry && q->call.entry->has_service;
@@ -519,7 +522,9 @@ static void describe_registration(struct consul_query *q)
 
 static void submit(struct consul_query *q)
 {
-    q->owner->writes = false; /* From here on, the request says whether it writes. */
+    /* Clear the guess that was made from the HTTP method. call_submit sets this flag again if the
+     * decoded request is a write. */
+    q->owner->writes = false;
     if (consul_try_handle_config_read(q))
         return;
     q->request = (struct call_request){ .ops = &query_ops,
@@ -541,7 +546,8 @@ static void submit(struct consul_query *q)
     call_submit(q->owner, &q->request);
 }
 
-/* A cross-site page can make a browser send a GET, so a GET may write only from the same origin. */
+/* Returns false for a cross-origin GET request that would write. This prevents CSRF, since any web
+ * page can make a browser send a GET. */
 static bool passes_origin_check(const struct call *call)
 {
     return consul_of(call)->call.kind != CONSUL_WRITE || !span_is(call->http.method, "GET") ||
@@ -570,8 +576,8 @@ static void on_remote_response(struct call *call, enum err e, const struct http_
         call_end(call, e);
 }
 
-/* Handles a request for another region that the local copy of that region's catalog cannot
- * answer. */
+/* Forwards a request to the region that ?dc names, or refuses it if it cannot be forwarded. This is
+ * used when the local copy of that region's catalog cannot answer the request. */
 static void forward_to_datacenter(struct consul_query *q)
 {
     struct call *call = q->owner;
@@ -589,9 +595,9 @@ static void forward_to_datacenter(struct consul_query *q)
                                                       on_remote_response);
 }
 
-/* True if the write must be dropped because the agent has closed its connection, as it does before
- * it retries at another member. If this member was stalled, the old write could undo the agent's
- * later writes.
+/* True if a write from `confman agent` must be dropped because the agent has closed its connection.
+ * The agent does that before it retries at another member. If this member was stalled and ran the
+ * old write now, it could undo the agent's later writes.
  *
  * Heartbeats are never dropped, so that a slow member does not declare live hosts dead. */
 static bool is_abandoned_write(const struct consul_query *q)
@@ -610,8 +616,8 @@ static bool is_abandoned_write(const struct consul_query *q)
  * there. */
 static bool adopt_agent_node(struct consul_query *q)
 {
-    /* Cluster version that agents need. An older leader does not end the sessions of a failed
-     * host. */
+    /* The minimum cluster version for `confman agent`. A leader that runs an older release would
+     * not end the Consul sessions of a failed host. */
     enum { AGENTS_LEVEL = 14 };
     struct call *call = q->owner;
     const struct catalog *c = registry_catalog(call->node);
@@ -660,8 +666,8 @@ static void decode(struct call *call)
     }
     if (q->call.kind != CONSUL_STATE && !call->from->relayed)
         q->agent = registry_caller_host(call, &call->http);
-    /* Note which node a `confman agent` is calling for. The agent reads that node's maintenance
-     * state from /v1/health/node. */
+    /* Catalog reads normally ignore CONSUL_NODE_HEADER. Keep it for /v1/health/node, from which a
+     * `confman agent` reads the maintenance state of its own node. */
     else if (q->call.op == CONSUL_HEALTH_NODE)
         (void)http_header_find(&call->http, CONSUL_NODE_HEADER, &q->agent_node);
     if (q->agent.len && !adopt_agent_node(q))
@@ -724,7 +730,8 @@ static void consul_open(struct call *call, const struct http_request *r)
     call->protocol = q;
     q->owner = call;
     q->zips = http_header_lists(r, "accept-encoding", "gzip");
-    /* A write that is refused before it is decoded needs an audit record too. */
+    /* Guess from the HTTP method whether this is a write, so that it is audited even if it is
+     * refused before being decoded. */
     call->writes = http_method_in_list("PUT, POST, DELETE", r->method);
     adopt_consul_token(call, &http);
     call_accept_http(call, &http, &protocol);
@@ -800,7 +807,8 @@ static void tick(struct node *n)
     consul_cache_clear(n);
 }
 
-/* Cached responses are not invalidated by membership changes, so every tick drops them. */
+/* The callbacks of the Consul subsystem. `tick` clears the response cache every second, because
+ * nothing else invalidates cached responses when the cluster's membership changes. */
 const struct subsystem consul_subsystem = { .name = "consul",
                                             .open = open,
                                             .begin = begin,

@@ -47,7 +47,8 @@ struct consul_query {
     bool too_stale;      /* The read has exceeded ?max_stale, and now needs a quorum. */
     bool confirming;     /* The read is waiting for a quorum because it has exceeded ?max_stale. */
     bool zips;           /* the client accepts gzip */
-    /* auth_permissions_stamp of the caller when it began to wait, and at the last check. */
+    /* Hashes of the caller's permissions (auth_permissions_stamp), taken when the query began to
+     * wait and when it was last checked. They reveal a change of permissions. */
     uint64_t first_permissions, last_permissions;
     struct consul_registration *entering;
     /* The remaining fields are used by key, session and event requests. */
@@ -68,8 +69,8 @@ static inline struct consul_query *consul_of(const struct call *call)
 
 /* ---- wait.c ---- */
 
-/* The kind of change that a blocking query waits for. KEY and TREE use a store key or key
- * prefix. */
+/* The kind of change that a blocking query waits for. CONSUL_OF_KEY waits on one store key, and
+ * CONSUL_OF_TREE on a key prefix. */
 enum consul_topic_kind {
     CONSUL_OF_SERVICE,
     CONSUL_OF_LIST,
@@ -91,11 +92,12 @@ struct consul_deletion {
 };
 
 struct consul_waits {
-    /* The auth revision that all waiting queries have been checked against; 0 if some query needs
-     * another check. */
+    /* The auth revision at which the permissions of all blocked queries were last checked. It is
+     * reset to 0 to force another check. */
     uint64_t auth_revision;
     int64_t next_auth_check_ms;
-    struct map topics; /* keyed by the hash of their subject */
+    /* Groups of blocked queries (topics), keyed by a hash of what they wait for. */
+    struct map topics;
     struct consul_topic *due, **due_end;
     /* trees[n] is the number of key prefixes of length n that blocking queries are waiting on. */
     uint32_t trees[CONSUL_TREE_MAX + 1];
@@ -103,7 +105,8 @@ struct consul_waits {
     size_t gone_at;
     int64_t gone_since; /* The ring buffer `gone` holds every deletion after this revision. */
     int64_t newest_key; /* The revision of the last change of a Consul key. */
-    int64_t loaded;     /* The revision of the last consul_reset_change_history. */
+    /* The store's revision when a checkpoint was last loaded; see consul_reset_change_history. */
+    int64_t loaded;
 };
 
 /* Suspends a blocking query. It runs again when its result may have changed, or after wait_ms. */
@@ -115,9 +118,10 @@ int64_t consul_remaining_wait_ms(struct consul_query *q);
 /* Returns how much longer the query may wait for this member to reach the client's index. A query
  * uses either this function or consul_remaining_wait_ms, never both. */
 int64_t consul_remaining_index_wait_ms(struct consul_query *q);
-/* Call after a checkpoint has been loaded. Any key then counts as possibly changed up to the
- * checkpoint's revision, because a checkpoint does not show what was deleted, or undone by a
- * restore. */
+/* Forgets which keys have changed recently; call it after loading a checkpoint. Blocking queries
+ * then assume that any key may have changed up to the checkpoint's revision. This is necessary
+ * because a checkpoint does not show which keys were deleted, or which writes a restore has
+ * undone. */
 void consul_reset_change_history(struct node *n);
 /* True if `key` was deleted after revision `since`. Unless `kind` is CONSUL_OF_KEY, `key` is a
  * prefix and any deletion under it counts. Also returns true if the record of recent deletions does
@@ -135,7 +139,8 @@ void consul_blocking_queries_on_applied(struct node *n, const struct machine_don
 void consul_wake_affected_queries(struct node *n, const struct catalog *c);
 /* Returns the catalog of the query's datacenter, or NULL if it is not ready. */
 const struct catalog *consul_get_catalog_for_query(const struct consul_query *q);
-/* Ends the waits of callers whose permissions have changed, since their responses are filtered. */
+/* Wakes the blocking queries of users whose permissions have changed. Results are filtered by
+ * permission, so they may differ now even though the data has not changed. */
 void consul_wake_queries_on_acl_change(struct node *n);
 /* Makes all blocked queries respond, a few in each loop iteration. */
 void consul_wake_all_queries(struct node *n);

@@ -44,8 +44,8 @@ static struct catalog_write make_write(struct call *call, enum catalog_op op, st
     };
 }
 
-/* True if `i` is the newest instance with its ID on the node. Instances of different services can
- * share an ID, and a write to that ID affects the newest. */
+/* True if `i` is the newest of the instances on node `a` that have its ID. Instances of different
+ * services can share an ID, and a write that names the ID affects the newest one. */
 static bool is_newest(const struct catalog_agent *a, const struct catalog_instance *i)
 {
     return catalog_find_instance(a, catalog_instance_id(i)) == i;
@@ -90,7 +90,8 @@ static void put(struct call *call, struct span id, const struct catalog_record *
     registry_read_modify_write(call, &ask, revise, next_stage);
 }
 
-/* Reads a copy of the record: a compaction may free the stored one while a write is pending. */
+/* Decodes the instance's record from a copy in the call's arena. The copy is needed because a
+ * compaction may free the stored value while a write is pending. */
 static void read_copy(struct call *call, const struct catalog_instance *i,
                       struct catalog_record *out)
 {
@@ -156,7 +157,8 @@ static bool put_node(struct call *call)
     struct catalog_address a;
     size_t n = checks_of(q, SPAN_NONE);
     q->entering->record = entry->facts;
-    /* If the node is identified by an IP address, its record need not repeat the address. */
+    /* If the node's name is an IP address, that name already gives its address, so store none in
+     * the record. */
     if (catalog_parse_address(q->entering->agent, &a))
         q->entering->record.address = SPAN_NONE;
     const struct catalog_record *r = &q->entering->record;
@@ -201,7 +203,9 @@ static bool put_service(struct call *call)
     return true;
 }
 
-/* Writes the next check that belongs to an existing instance. */
+/* Writes the request's next check for an instance that is already in the catalog. Skips checks of
+ * the node and of the service being registered, which earlier stages have written. Returns false if
+ * no check is left. */
 static bool put_check(struct call *call)
 {
     struct consul_query *q = consul_of(call);
@@ -217,10 +221,12 @@ static bool put_check(struct call *call)
     return false;
 }
 
-/* Instances that use their node's address are rewritten when that address changes. True if this may
- * be done for instance `i`. The caller needs write permission on the instance. If a concurrent
- * request set `address`, its user needs that permission too: the instance may not have existed when
- * that request was authorized. */
+/* True if instance `i`, which uses its node's address, may be updated to the node's new `address`.
+ * The caller needs write permission on the instance.
+ *
+ * If `address` was set by another, concurrent request, that request's user needs the permission
+ * too. It is checked here, because the instance may not have existed yet when the other request was
+ * authorized. */
 static bool may_follow(struct call *call, const struct catalog_instance *i, struct span address)
 {
     const struct consul_query *q = consul_of(call);
@@ -341,9 +347,9 @@ static void remove_next(struct call *call, enum err e)
     registry_write(call, &ask, id.len ? remove_next : on_removed);
 }
 
-/* Revokes the next session of a node that is being deregistered. A node that is identified by an IP
- * address can have sessions without being in the catalog, so removing it from the catalog would not
- * end them. */
+/* Revokes one session of a node that is being deregistered, and runs again until none is left. This
+ * is needed only for a node whose name is an IP address. Such a node can have sessions without
+ * being in the catalog, so removing it from the catalog does not end them. */
 static void end_next_session(struct consul_query *q, const struct reply *reply)
 {
     struct request r = { .type = REQUEST_LEASE_REVOKE };
@@ -392,10 +398,12 @@ static bool checks_have_instances(struct call *call)
     return true;
 }
 
-/* True if the request must be refused because its node name `ip` is a loopback, link-local or other
- * special address, and is not the caller's own. Health checks trust a node name that is an IP
- * address, because such a name normally is the source address of a registration. As an exception, a
- * request that adds no active checks may name a cluster member's node in this way. */
+/* True if the request must be refused because it uses a special IP address (loopback, link-local
+ * and so on) as the node name. Health checks trust a node name that is an IP address, because it is
+ * normally the source address of the registration.
+ *
+ * Such a name is allowed in two cases: it is the caller's own address, or it belongs to a cluster
+ * member and the request adds no active checks. */
 static bool claims_special_address(struct call *call, const struct catalog_address *ip)
 {
     const struct consul_query *q = consul_of(call);

@@ -6,10 +6,12 @@
 #include "node/consul/consul_int.h"
 
 enum {
-    ENTRIES_MAX = 100000,       /* maximum entries in one response */
-    LARGE_TREE_BYTES = 4 << 20, /* a larger tree is encoded on a worker thread */
+    ENTRIES_MAX = 100000, /* maximum entries in one response */
+    /* A ?recurse response above this size is encoded on a worker thread. */
+    LARGE_TREE_BYTES = 4 << 20,
     RANDOM_BYTES = 16,
-    LEVEL_RECREATES = 10, /* The cluster version from which a transaction may recreate a key. */
+    /* The cluster version from which one transaction may delete a key and then put it again. */
+    LEVEL_RECREATES = 10,
 };
 #define FOR_EVER_S INT64_C(3153600000) /* lease of a session without a TTL: 100 years */
 
@@ -65,10 +67,10 @@ static struct span parent_folder_of(const struct consul_query *q)
     return consul_kv_build_store_key(name, &q->owner->node->turn);
 }
 
-/* True if any Consul key has changed since the client's index. For a prefix that has no keys,
- * Consul returns the index of the newest change to any key, so every write ends a blocking query on
- * it. Clients that watch several prefixes in turn, such as Spring Cloud Consul, rely on this to
- * move on to the next prefix. */
+/* True if any Consul key has changed since the client's index. In Consul, a blocking query on a
+ * prefix without keys returns after a write to any key, and confman does the same. Clients that
+ * poll several prefixes in turn, such as Spring Cloud Consul, rely on this to move on to the next
+ * prefix. */
 static bool any_key_is_newer(const struct consul_query *q)
 {
     return q->call.index < (uint64_t)consul_newest_key_revision(q->owner->node);
@@ -77,7 +79,8 @@ static bool any_key_is_newer(const struct consul_query *q)
 bool consul_keys_have_changed(const struct consul_query *q)
 {
     if (q->call.op == CONSUL_EVENT_LIST)
-        /* Always report a change for the event list, so that the query reads the list again. */
+        /* This function does not examine user events. Return true, so that a query for events runs
+         * again and reads the list itself. */
         return true;
     struct node *n = q->owner->node;
     struct span place = store_key_of(q);
@@ -186,7 +189,8 @@ static void respond_with_large_tree(struct consul_query *q, const struct kv_rang
                                 .entries = ARENA_ARRAY(arena, struct coordinate_entry, found->n),
                                 .n = found->n,
                                 .pretty = q->call.pretty };
-    q->call.pretty = false; /* the encoder indents, not consul_respond */
+    /* The encoder already handles ?pretty, so keep consul_respond from indenting the body again. */
+    q->call.pretty = false;
     for (size_t i = 0; i < found->n; i++) {
         struct coordinate_entry *e = &x->entries[i];
         consul_kv_read_entry(n->machine.kv, found->items[i], &n->turn, e);
@@ -230,8 +234,8 @@ static void respond_to_read(struct consul_query *q)
     struct call_resource all = q->resource;
     all.verb = CALL_READ;
     enum err allowed = call_authorize_item(&q->request, all);
-    /* A list is filtered to the keys that the caller may read. An anonymous caller may read
-     * none. */
+    /* If the caller may not read the whole range, filter the result key by key. An anonymous caller
+     * (ERR_USER_EMPTY) may read no key, so the range is not read at all. */
     bool filtered = allowed != ERR_OK;
     enum err e = allowed == ERR_USER_EMPTY ? ERR_OK : read_range(q, &found);
     if (e == ERR_OK && filtered)
@@ -466,10 +470,10 @@ static bool count_session(void *context, struct span key, const struct kv_versio
     return true;
 }
 
-/* True if the user may not create another session. This keeps one user from taking all ENTRIES_MAX
- * sessions, the most that can be listed. A user must hold fewer sessions than there are free slots.
- * While more than half of the slots are free, that is true for everyone, so the user's sessions are
- * not counted. */
+/* True if the user may not create another session. At most ENTRIES_MAX sessions can be listed, and
+ * one user must not take them all. So a user is refused once it holds at least as many sessions as
+ * there are free slots. That cannot happen while more than half of the slots are free, so counting
+ * is skipped then. */
 static bool session_share_is_used_up(struct consul_query *q)
 {
     struct node *n = q->owner->node;
@@ -496,8 +500,8 @@ static void create_session(struct consul_query *q)
     q->session.agent = q->agent;
     if (n->machine.level >= MACHINE_LEVEL_OWNERS)
         q->session.owner = arena_copy(&q->owner->arena, q->request.user);
-    /* Require the node to be in the catalog, unless it is the caller's own node, which appears
-     * there only after it has registered something. */
+    /* The session's node must be in the catalog. The caller's own node is exempt, because it enters
+     * the catalog only when the caller first registers something. */
     if (q->call.node.len && !span_equal(q->call.node, node_of(q, q->agent))) {
         const struct catalog_agent *agent =
             c ? catalog_find_node(c, SPAN(CATALOG_NS), q->call.node) : NULL;
@@ -558,8 +562,9 @@ static void session_renewed(struct consul_query *q, const struct reply *reply)
     consul_respond(q->owner, &a);
 }
 
-/* Below MACHINE_LEVEL_OWNERS a session's record names no owner. The record is written only once, so
- * its author is the user who created the session. */
+/* Returns the user who owns the session. A session created below cluster version
+ * MACHINE_LEVEL_OWNERS stores no owner, so the author of its record is used. The record is never
+ * rewritten, so that author is the session's creator. */
 static struct span session_owner(const struct consul_query *q)
 {
     const struct kv *kv = q->owner->node->machine.kv;

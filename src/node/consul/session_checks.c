@@ -1,6 +1,6 @@
-/* Ends the sessions whose node or checks are gone, or whose checks have failed. Every member keeps
- * an index from each check to its sessions, so a change costs only what it affects. The leader
- * revokes the sessions' leases. */
+/* Ends a Consul session when its node is deregistered, or one of its health checks fails or is
+ * removed. Every member keeps an index from each check to its sessions, so only the affected
+ * sessions are examined after a change. The leader ends a session by revoking its lease. */
 #include "base/check.h"
 #include "base/hash.h"
 #include "node/consul/consul_int.h"
@@ -15,9 +15,9 @@ struct session_check {
     struct map leases;     /* Maps the hash of each session's ID to its lease ID. */
     /* Whether the check is queued in `due` or `failed`. */
     enum { CHECK_IDLE, CHECK_DUE, CHECK_FAILED } state;
-    /* True if the node's "serfHealth" check is known to have been stored at some time. If it is
-     * missing now, it then counts as failed. A host without an agent never has that check, and its
-     * sessions must not end for that reason. */
+    /* True if the node's "serfHealth" check is known to have existed. Only then does a missing
+     * "serfHealth" count as failed. A host without a `confman agent` never has this check, and must
+     * still keep its sessions. */
     bool was_stored;
 };
 
@@ -89,7 +89,8 @@ static void unlink_session(struct node *n, const struct coordinate_session *s, s
         check_free(n, map_remove(checks, key));
 }
 
-/* Visits the checks of a session record. Its node counts as a check with an empty ID. */
+/* Calls `visit` for each health check that the session stored in `v` depends on. The session also
+ * depends on its node, which is visited as a check with an empty ID. */
 static void each_check(struct node *n, const struct kv_version *v,
                        void (*visit)(struct node *n, const struct coordinate_session *s,
                                      struct span id))
@@ -213,8 +214,9 @@ static bool has_failed(struct node *n, const struct session_check *c)
     struct catalog_address address;
     const struct catalog *catalog = registry_catalog(n);
     const struct catalog_agent *a = catalog_find_agent(catalog, SPAN(CATALOG_NS), c->agent);
-    /* An empty ID stands for the node itself. The node must be in the catalog, unless it is
-     * identified by an IP address. */
+    /* An empty check ID stands for the node itself. The node counts as failed if it is missing from
+     * the catalog. A node whose name is an IP address is exempt, because it need not be
+     * registered. */
     if (!c->id.len)
         return !a && !catalog_parse_address(c->agent, &address);
     arena_reset(&index_of(n)->scratch);

@@ -1,6 +1,6 @@
-/* When a Consul session ends, the leader rewrites the keys that the session had locked, which wakes
- * the blocking queries on those keys. It also deletes the flags and lock of a key that was deleted
- * through etcd's API. */
+/* Cleans up Consul keys on the leader. When a Consul session ends, the keys that it had locked are
+ * rewritten, which wakes the blocking queries on them. When a Consul key is deleted through etcd's
+ * API, its leftover metadata (its Flags field and its lock) is deleted too. */
 #include "base/check.h"
 #include "node/consul/consul_int.h"
 
@@ -43,8 +43,9 @@ void consul_sessions_on_applied(struct node *n, const struct machine_done *d)
 }
 
 /* Proposes the write that releases an ended session's lock on `key`, without waiting for the
- * result. If it loses to a concurrent write, that write wakes the blocking queries instead. The
- * next client to lock the key then does the remaining cleanup. */
+ * result. It is harmless if the proposal fails because of a concurrent write to the key. The other
+ * write wakes the blocking queries too, and the next client to lock the key finishes the
+ * cleanup. */
 static void release(struct node *n, struct span key)
 {
     struct coordinate_plan p;

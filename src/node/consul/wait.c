@@ -93,7 +93,9 @@ void consul_suspend_blocking_query(struct consul_query *q, enum consul_topic_kin
     q->prev = t->last;
     *(t->last ? &t->last->next : &t->first) = q;
     t->last = q;
-    /* The catalog also changes without a commit, so waking up proves nothing about the quorum. */
+    /* Make a strict catalog query wait for a new read index when it wakes up. The catalog can
+     * change without a Raft commit, so being woken does not show that this member still has a
+     * quorum. */
     if (q->call.kind != CONSUL_KEYS && q->request.consistency == CALL_STRICT)
         call->current = false;
     call_suspend(&q->request, wait_ms > 0 ? wait_ms : 1);
@@ -213,7 +215,8 @@ static bool is_coordinate(struct span key)
 
 void consul_wake_affected_queries(struct node *n, const struct catalog *c)
 {
-    /* The registry subsystem runs first, so the catalog already lists what this change affects. */
+    /* Get the services and nodes that the last change affected. The list is already up to date,
+     * because the registry subsystem handles each change before the Consul subsystem does. */
     const struct catalog_touch *list;
     size_t count = catalog_get_invalidated_queries(c, &list);
     for (size_t i = 0; i < count; i++) {
@@ -256,10 +259,10 @@ void consul_wake_all_queries(struct node *n)
     }
 }
 
-/* Ends a blocking query's wait if its user's permissions have changed and have since stayed the
- * same for two consecutive calls. The delay is needed below cluster version
- * MACHINE_LEVEL_AUTH_UPDATE, where a role is updated by revoking and then granting. A query that
- * was answered in between could return an empty list. */
+/* Wakes a blocking query whose user's permissions have changed, but only once two consecutive
+ * checks have seen the same permissions. The delay is needed below cluster version
+ * MACHINE_LEVEL_AUTH_UPDATE, where a role is updated by revoking its permissions and then granting
+ * the new ones. A query answered between those steps could wrongly return an empty list. */
 static void check_permissions(struct node *n, struct consul_query *q)
 {
     uint64_t stamp = auth_permissions_stamp(n->machine.auth, q->request.user);
@@ -334,7 +337,7 @@ void consul_blocking_queries_open(struct node *n, struct consul_waits *w)
 
 void consul_blocking_queries_close(struct node *n, struct consul_waits *w)
 {
-    CHECK(!w->topics.n); /* all calls have ended */
+    CHECK(!w->topics.n); /* all calls have ended, so no query can be waiting */
     clear_deletions(n);
     map_close(&w->topics);
 }

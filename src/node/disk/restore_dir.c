@@ -114,7 +114,8 @@ enum err restore_dir_remove_leftovers(const struct place *p, char *why)
     } else if (e == ERR_NOT_FOUND) { /* no restore was started */
         e = ERR_OK;
     }
-    /* Also remove the files that an interrupted restore had already moved into the target. */
+    /* Also remove the files that an interrupted restore had already moved into the data
+     * directory. */
     if (e == ERR_OK && p->inside)
         e = move_all(p->dir, NULL);
     return e == ERR_OK ? e : storage_format_system_error(e, why);
@@ -190,9 +191,10 @@ static void ignore_file(void *context, const char *name)
     (void)context, (void)name;
 }
 
-/* Moves the old data files out of `dir`, and the files of the replacement directory into it.
- * Between these steps the replacement directory is renamed with the suffix ".ready". After a crash,
- * that suffix shows whether the files in `dir` are old or new. */
+/* Replaces the data files in `dir` with those in its RESTORE_REPLACEMENT subdirectory, in three
+ * steps. It moves the old files aside, adds the suffix ".ready" to the subdirectory's name, and
+ * moves the new files into `dir`. After a crash, any data files in `dir` are therefore new if the
+ * suffix is present, and old if the subdirectory does not have it yet. */
 enum err restore_dir_install_replacement(const char *dir, int64_t now_ms, char *kept, char *why)
 {
     char next[PATH_BYTES], path[PATH_BYTES];

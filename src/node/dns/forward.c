@@ -227,8 +227,8 @@ static void on_socket(void *context, int fd, int events)
         on_reply(x, span_of(in.data + 2, len));
 }
 
-/* Returns the exchange for this query, whatever its ID, and starts one if necessary. Returns NULL
- * if it cannot be started. */
+/* Returns the pending upstream query (exchange) that equals `query` apart from the DNS message ID,
+ * or starts a new one. Returns NULL if it cannot be started. */
 static struct dns_exchange *exchange_for(struct dns_server *d, struct span query)
 {
     struct dns_exchange *x = d->exchanges;

@@ -24,8 +24,10 @@ struct geo_files {
     struct worker *worker;
     /* The loader thread owns `next` while a load is running. */
     struct loaded slots[2], *now, *next;
-    uint64_t seen, tried; /* file versions last seen and last loaded */
-    bool busy, learned;   /* learned: new measurements since the last compile */
+    /* The version of the files (see version_of) at the last tick, and at the last attempt to load
+     * them. */
+    uint64_t seen, tried;
+    bool busy, learned; /* learned: new measurements since the last compile */
     int64_t began_ms, relearn_ms;
     struct geo_learner learner;
     const char *file; /* the file that the last error message refers to */

@@ -16,7 +16,7 @@
 
 enum {
     SAMPLES_PER_SECOND = 256,    /* sampled from the newest connections */
-    NETWORKS_LEARNED_MAX = 4096, /* per member */
+    NETWORKS_LEARNED_MAX = 4096, /* most client networks that one member tracks */
     STEP_MS = 5,                 /* round-trip times are rounded down to a multiple of this */
     PUBLISH_MS = 10000,
     FORGET_MS = 24 * 3600 * 1000,

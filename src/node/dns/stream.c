@@ -36,7 +36,8 @@ static bool flush(struct dns_stream *s)
     return true;
 }
 
-/* Sends the response at room + 2. Returns false if the connection is broken. */
+/* Sends the `len` bytes of response at offset 2 of the server's buffer `room`, after writing the
+ * length prefix in front of them. Returns false if the connection is broken. */
 static bool respond(struct dns_stream *s, size_t len)
 {
     uint8_t *room = s->server->room;

@@ -19,7 +19,7 @@
 enum {
     DOCTOR_WAIT_MS = 2000, /* a member that has not answered by then counts as down */
     DOCTOR_REQUESTS_MAX = 256,
-    DOCTOR_REGION_ALARMS_MAX = 256, /* per response */
+    DOCTOR_REGION_ALARMS_MAX = 256, /* most region alarms in one response */
 };
 
 /* The state of one request, in the call's arena. */
@@ -272,8 +272,9 @@ static void add_sinks_and_guards(struct survey *s, struct node *n, struct arena 
         c->open_guards = guard_list_allowing_raw(n->machine.kv, arena, &c->n_open_guards);
 }
 
-/* Returns an environment whose ancestors form a cycle or are too many, or an empty span. Writes
- * are checked for this, but two home regions can each set a parent that is valid by itself. */
+/* Returns an environment whose chain of parents has a cycle or is too long, or an empty span if
+ * there is none. A write that would cause this is refused. It can still happen if two regions that
+ * both act as the home region each set a parent, and only the combination is invalid. */
 static struct span find_broken_ancestry(const struct kv *kv, struct arena *arena)
 {
     struct kv_range all = environment_records_range(arena);
@@ -324,7 +325,8 @@ static int64_t find_chain_end_s(struct span chain, struct arena *arena)
     return end_s;
 }
 
-/* Returns the store key of an encryption key that other records need, or an empty span. */
+/* Looks for an encryption key that is missing although stored data still depends on it. Returns the
+ * store key under which it should be, or an empty span if none is missing. */
 static struct span find_missing_key(struct node *n)
 {
     const struct kv *kv = n->machine.kv;

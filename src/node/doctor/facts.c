@@ -10,7 +10,7 @@ enum {
     /* The counters are sampled every this many seconds. Their growth since the older of two samples
      * is reported, which covers the last 2.5 to 5 minutes. */
     SAMPLE_TICKS = 150,
-    SYNCS_MIN = 5, /* minimum number of syncs needed to judge the disk's latency */
+    SYNCS_MIN = 5, /* Disk latency is reported only if there were at least this many log syncs. */
     WARNING_INTERVAL_MS = 86400000,
 };
 

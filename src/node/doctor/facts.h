@@ -1,4 +1,4 @@
-/* facts: what this member reports about itself. */
+/* facts: the status data that each member reports about itself to `confman doctor`. */
 #pragma once
 #include "link/peer/peer.h"
 #include "node/doctor/rules.h"

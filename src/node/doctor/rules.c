@@ -18,7 +18,8 @@ enum {
 };
 #define DISK_FREE_BYTES_MIN (UINT64_C(2) << 30)
 
-/* The checks that need the facts of every member. */
+/* Bit mask of the doctor's checks that are complete only if every member has reported its
+ * status. */
 #define MEMBER_CHECKS                                                                              \
     (1u << DOCTOR_SPACE | 1u << DOCTOR_CERTIFICATES | 1u << DOCTOR_CLOCKS | 1u << DOCTOR_LOAD |    \
      1u << DOCTOR_SEAL | 1u << DOCTOR_COMPACTION)
@@ -320,7 +321,9 @@ void doctor_list_certificates(const struct peer_facts *f,
     memcpy(out, all, sizeof(all));
 }
 
-/* Renewal begins when a third of the lifetime remains, so it is overdue at a sixth. */
+/* A certificate that is renewed automatically gets a warning only if its renewal is overdue.
+ * Renewal begins when a third of the lifetime remains, and counts as overdue when only a sixth
+ * remains. */
 bool doctor_certificate_expires_soon(const struct peer_facts *f, int64_t end_s, int64_t now_s,
                                      int64_t managed_ttl_s)
 {
@@ -482,7 +485,8 @@ static void check_seal(struct doctor_report *r, const struct doctor_member *m)
 
 /* ---- settings ---- */
 
-/* Returns the names of the members that have reported and lack a setting, or NULL. */
+/* Returns the comma-separated names of the members for which `has` is false, or NULL if there are
+ * none. Members that have not reported their facts are skipped. */
 static const char *list_lacking(struct doctor_report *r, bool (*has)(const struct peer_facts *))
 {
     const char *names = NULL;
@@ -612,8 +616,9 @@ static void check_regions(struct doctor_report *r)
     const struct doctor_member *leader = find_member(c, c->leader);
     for (size_t i = 0; i < c->n_region_alarms; i++) {
         const struct peer_region_alarm *a = &c->region_alarms[i];
-        /* A recovering region gets only a warning, because recovery finishes by itself. The
-         * region's state is available only in the alarm's text. */
+        /* Report a recovering region as a warning instead of an error, because recovery finishes by
+         * itself. The alarm has no field for the region's state, so recovery is recognized from the
+         * alarm's text. */
         bool recovers =
             span_is(a->kind, "health") &&
             span_starts(a->text, ARENA_JOIN(r->arena, a->region, SPAN(" is recovering:")));
@@ -629,8 +634,8 @@ static void check_regions(struct doctor_report *r)
                       span_is(a->kind, "clock_skew") || span_is(a->kind, "removed") ||
                       (c->standby && span_is(a->kind, "duplicate"));
         if (blocks && !r->unwritable) {
-            /* Use the alarm's text as the reason why writes fail, since it starts with the
-             * cause. */
+            /* This alarm blocks writes to the keys that regions share. Its text starts with the
+             * cause, so report it as the reason why writes fail. */
             r->unwritable = f->action;
             r->local_keys_writable = true;
         }

@@ -1,4 +1,5 @@
-/* rules: turns the facts about a cluster into findings. It uses no clock and no node. */
+/* rules: turns the status data (facts) of a cluster into the findings of `confman doctor`. The
+ * rules use only their arguments, and never read the clock or struct node. */
 #pragma once
 #include "base/arena.h"
 #include "core/clock/clock.h"
@@ -41,8 +42,10 @@ enum doctor_state {
 
 struct doctor_member {
     uint64_t id;
-    const char *name, *peer, *client; /* the name is the ID if the member has none yet */
-    const char *advertised;           /* --advertise-peer, if it is known to differ from `peer` */
+    /* The member's name, peer address and client address. If the member has no name yet, `name`
+     * holds its ID. */
+    const char *name, *peer, *client;
+    const char *advertised; /* --advertise-peer, if it is known to differ from `peer` */
     bool voter;
     enum doctor_state state;
     unsigned version; /* the highest cluster version that the member supports; 0 if unknown */
@@ -83,26 +86,31 @@ struct doctor_cluster {
     const struct doctor_member *self;
     uint64_t leader;          /* the leader's ID as known to the local member, or 0 */
     bool self_refuses_writes; /* the local member refuses writes for lack of space */
-    bool quorum_confirmed;    /* a read index has arrived since the request began */
-    bool change_pending;      /* the newest membership is not committed */
-    struct span missing_key;  /* a deleted encryption key that records still need */
-    int64_t managed_ttl_s;    /* lifetime of certificates that renew themselves, or 0 */
+    /* True if a quorum exists, as proven by a read index obtained during this request. */
+    bool quorum_confirmed;
+    bool change_pending; /* the newest membership is not committed */
+    /* The store key of an encryption key that is missing although stored data needs it; empty if
+     * none. */
+    struct span missing_key;
+    int64_t managed_ttl_s; /* lifetime of certificates that renew themselves, or 0 */
     unsigned version;
     int64_t revision;
-    int64_t ca_end_s,
-        /* Expiry times of the current and the former cluster CA, or 0. A certificate that a member
-         * reports with one of these times is taken to be that CA. */
-        former_ca_end_s;
+    /* Expiry times of the current and the former cluster CA, or 0. They also identify these CAs: a
+     * certificate that a member reports is assumed to be one of them if it has the same expiry
+     * time. */
+    int64_t ca_end_s, former_ca_end_s;
     bool auth_enabled;
-    bool has_ca, ca_rotating; /* the CA that `confman init` creates */
-    bool needs_ca;            /* the local member renews its certificate with the cluster CA */
+    /* Whether the cluster CA, which `confman init` creates, exists, and whether it is being
+     * rotated. */
+    bool has_ca, ca_rotating;
+    bool needs_ca; /* the local member renews its certificate with the cluster CA */
     /* True if this cluster was removed from the region table, which deletes the cluster CA. */
     bool region_removed;
     bool copy; /* the cluster was restored with --copy */
     /* True if the cluster is on standby: it was restored or replaced, and is not acting as its
      * region (node/replication/standby.c). */
     bool standby;
-    bool forced;            /* the answering member has --force-new-cluster */
+    bool forced;            /* the local member was started with --force-new-cluster */
     enum clock_state clock; /* state of the local member's clock */
     const struct alarms *alarms;
     /* True if the caller is not allowed to read the sinks or the guards, respectively. */
@@ -138,8 +146,10 @@ struct doctor_report {
     struct arena *arena;
     struct doctor_finding *findings; /* the most severe first */
     struct doctor_gap *gaps;
-    const char *unwritable;   /* why writes fail, or NULL */
-    bool local_keys_writable; /* `unwritable` applies only to keys that regions share */
+    const char *unwritable; /* why writes fail, or NULL */
+    /* True if only writes to keys shared between regions fail, and other keys can still be
+     * written. */
+    bool local_keys_writable;
 };
 
 struct doctor_certificate {
@@ -158,6 +168,7 @@ void doctor_run_diagnostics(const struct doctor_cluster *c, struct arena *arena,
 
 /* Writes the fields of the response. */
 void doctor_write_report(const struct doctor_report *r, struct jsonw *w);
-/* True if one of the member's certificates, which ends at end_s, deserves a warning. */
+/* True if a certificate that expires at end_s is close enough to expiry for a warning. `f` holds
+ * the facts of the member that uses the certificate. */
 bool doctor_certificate_expires_soon(const struct peer_facts *f, int64_t end_s, int64_t now_s,
                                      int64_t managed_ttl_s);

@@ -11,7 +11,8 @@ static struct doctor_member *const a = &c.members[0], *const b = &c.members[1],
                                    *const z = &c.members[2];
 static char json[8192];
 
-/* The member a answers, and b leads. */
+/* Sets up a healthy cluster with the members a, b and z. Member a serves the doctor request, and b
+ * is the leader. */
 static void reset(void)
 {
     static const char *const names[] = { "a", "b", "z" };
@@ -105,7 +106,8 @@ TEST(doctor_quorum)
     EXPECT(says(WRITABLE)); /* a and b both report that b leads */
     silence(b, DOCTOR_DOWN, 0);
     EXPECT(!says(WRITABLE) && says("No quorum: a reaches 1 of 3"));
-    c.leader = a->facts.leader = 1; /* a leader that has not noticed yet */
+    /* Member a still considers itself the leader, although it has lost its quorum. */
+    c.leader = a->facts.leader = 1;
     EXPECT(!says(WRITABLE));
     reset();
     c.leader = 0;
@@ -174,7 +176,9 @@ TEST(doctor_certificates)
         says("\"findings\":[{\"check\":\"certificates\",\"severity\":\"error\",\"member\":\"z\""));
     EXPECT(says("expired 2 hours ago") && says("--peer-trusted-ca-file"));
     c.has_ca = true;
-    c.ca_end_s = NOW_S + 100 * DAY_S; /* so z trusts a CA of the operator too */
+    /* The cluster CA is still valid, so the expired CA of member z must be one that the operator
+     * supplied. */
+    c.ca_end_s = NOW_S + 100 * DAY_S;
     EXPECT(says("--peer-trusted-ca-file") && !says("ca rotate"));
     c.former_ca_end_s = z->facts.peer_ca_end_s;
     EXPECT(says("Finish the rotation") && !says("ca rotate"));
@@ -189,7 +193,9 @@ TEST(doctor_missing_cluster_ca)
     EXPECT(says(HEALTHY));
     c.has_ca = false;
     EXPECT(says("The cluster CA is missing") && !says(HEALTHY));
-    c.quorum_confirmed = false; /* a new member may not have received it yet */
+    /* Without a read index, a missing CA is not reported: a new member may not have received it
+     * yet. */
+    c.quorum_confirmed = false;
     EXPECT(!says("The cluster CA is missing"));
 }
 
@@ -197,7 +203,8 @@ TEST(doctor_clocks)
 {
     reset();
     z->clock_offset_ms = 1800;
-    z->clock_error_ms = 900; /* a slow answer is no evidence */
+    /* With such a large measurement error, the offset must not be reported. */
+    z->clock_error_ms = 900;
     EXPECT(says(HEALTHY));
     z->clock_error_ms = 1;
     EXPECT(says("clock of z is 1.8 seconds ahead of"));

@@ -334,8 +334,9 @@ static enum err check_known_hosts(struct enroll_call *c, const struct new_ca *fr
     return why ? refuse_host(c, hosts, why) : ERR_OK;
 }
 
-/* Generates a CA, or validates the CA supplied in the request. If the seal's keys do not exist yet,
- * starts the write that creates them and sets c->waits. */
+/* Generates a CA, or validates the CA supplied in the request. The CA's private key is stored
+ * encrypted. If the encryption keys for that do not exist yet, this starts the write that creates
+ * them, and sets c->waits. */
 static enum err prepare_ca(struct enroll_call *c, struct new_ca *out)
 {
     struct node *n = c->node;
@@ -350,7 +351,8 @@ static enum err prepare_ca(struct enroll_call *c, struct new_ca *out)
     *out = (struct new_ca){ .key = c->args->key.len ? c->args->key : x509_generate_key(arena) };
     spec.request = x509_create_csr(out->key, arena);
     spec.signer_key = out->key;
-    /* Only certificates are kept, because the operator's file may also hold the key. */
+    /* If the operator supplied the CA, take only the certificates from its PEM file, because the
+     * file may also contain the private key. */
     struct span ca = c->args->key.len ? x509_extract_certs(c->args->certificate, arena)
                                       : x509_issue_cert(&spec, arena);
     struct span csr = x509_create_csr(x509_generate_key(arena), arena);
@@ -457,7 +459,9 @@ static bool has_expired(struct enroll_call *c, struct span certificate)
            info.until_s <= enroll_now_s(c->node);
 }
 
-/* Makes the new CA's certificates acceptable to those who trust only the former CA. */
+/* Cross-signs the new CA with the former one, so that peers that trust only the former CA accept
+ * the new certificates. This is skipped if the former CA has expired, or if they are accepted
+ * anyway. */
 static enum err link_to_former_ca(struct enroll_call *c, const struct enroll_ca *former,
                                   struct new_ca *fresh)
 {
@@ -536,9 +540,10 @@ enum err enroll_rotate_ca(struct enroll_call *c)
         e = prepare_ca(c, &fresh);
     if (c->waits || e != ERR_OK)
         return e;
-    /* Refuse narrower name constraints on a CA with the same key. They would also apply to the
-     * certificates in use, whose names are not all known here. If one of those became invalid, the
-     * cluster could lose the quorum that it needs to undo the change. */
+    /* Refuse a new CA certificate that has the current CA's key but narrower name constraints. The
+     * constraints would also apply to the members' existing certificates, and this member does not
+     * know all the names in those. If a member's certificate became invalid, the cluster could lose
+     * the quorum that it needs to undo the change. */
     if (x509_narrows_name_constraints(former.certificate, fresh.record.certificate))
         return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
                              "this certificate has the current CA's key but narrower name "

@@ -114,10 +114,10 @@ static void on_tick(struct node *n)
     if (!n->params.managed_tls_dir[0])
         return;
     enroll_renew_cert_if_due(n);
-    /* A member is not ready while it waits for its certificate to be renewed. End that wait now
-     * that a renewal has been tried; the listeners reload their files later in this tick. End it
-     * even after a failure, because a problem that needs an operator, such as missing unseal
-     * shares, must not block startup. */
+    /* A renewal has now been attempted, so stop reporting this member as not ready for lack of a
+     * certificate. The listeners reload their files later in this tick. Do this even if the renewal
+     * failed, because a problem that needs an operator, such as missing unseal shares, must not
+     * block startup. */
     if (n->state.enroll->current && !seal_awaits_key_service(n))
         listen_set_awaits_certificate(n, false);
     enroll_reset_root_password_if_asked(n);

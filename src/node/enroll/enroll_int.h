@@ -21,13 +21,13 @@
 #include "node/secrets/secrets.h"
 
 struct enroll {
-    /* The first group of fields tracks the renewal of this member's certificate. `barrier` is the
-     * read barrier after which `current` is set. */
+    /* The following fields track the renewal of this member's certificate. `barrier` identifies the
+     * read barrier that the member waits for after starting; passing it sets `current`. */
     uint64_t barrier;
     /* True once this member has applied everything that was committed before it started. */
     bool current;
     int64_t ca_revision; /* revision of the CA record at the last check */
-    int64_t check_ms;    /* time of the next check */
+    int64_t check_ms;    /* when to next check whether renewal is due */
     int64_t logged_ms;   /* when a failure was last logged */
     bool failing;
     bool reload_failing; /* a listener cannot reload its certificate files */
@@ -41,11 +41,11 @@ struct enroll {
      * time. */
     struct region_changes {
         struct region_task_run *task;
-        char name[REGION_NAME_MAX + 1]; /* the region that the task is about */
-        bool adds;                      /* the task adds the region `name` */
+        char name[REGION_NAME_MAX + 1]; /* the region that the running change affects */
+        bool adds;                      /* true if the running change adds that region */
         size_t attempts;
         int64_t retry_ms;
-        enum err logged; /* the result of the last task */
+        enum err logged; /* the result of the last region table change */
     } regions;
 
     struct password_reset {
@@ -94,7 +94,7 @@ enum err enroll_commit_and_respond(struct enroll_call *c, const struct txn *t);
 
 /* ---- ca.c ---- */
 
-/* Fails with ERR_CLUSTER_CA_NONE or ERR_CORRUPT. */
+/* Reads the cluster CA from the store. Fails with ERR_CLUSTER_CA_NONE or ERR_CORRUPT. */
 enum err enroll_read_ca(struct node *n, struct enroll_ca *out) MUST_CHECK;
 struct span enroll_trusted_cas(const struct enroll_ca *ca, struct arena *arena);
 /* Returns the chain certificates that a member sends after its own certificate in a TLS
@@ -151,7 +151,9 @@ bool enroll_read_admitted_region(const struct kv_version *v, struct enroll_admis
 /* True while this region has a pending proposal to add a region with this address to the region
  * table. */
 bool enroll_is_region_add_pending(const struct node *n, struct span peer);
-void enroll_reconcile_regions(struct node *n); /* on each tick */
+/* Called on each tick. On the leader, adds newly joined regions to the region table, and keeps this
+ * region's addresses and CA status up to date. */
+void enroll_reconcile_regions(struct node *n);
 
 /* ---- renew.c ---- */
 

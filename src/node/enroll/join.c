@@ -1,7 +1,7 @@
-/* Admits new members, in two steps. A join request exchanges a token for a certificate and the seal
- * key, and records an admission under the machine's peer address. When that machine's server first
- * connects, the member that it calls changes the membership. A machine that is never started
- * therefore costs the cluster nothing. */
+/* Admits new members in two steps. First, a join request exchanges a join token for a certificate
+ * and the seal key. It also stores an admission, a record that allows the machine's peer address to
+ * join. Second, the machine's server starts and contacts a member, which then adds it to the
+ * cluster. A machine that is never started therefore never affects the quorum. */
 #include <stdio.h>
 #include "io/cipher/cipher.h"
 #include "node/enroll/enroll_int.h"
@@ -61,9 +61,9 @@ static enum err find_replaced(struct enroll_call *c, uint64_t *out)
     return ERR_OK;
 }
 
-/* Refuses the join if adding a voter would cost the quorum. The leader would also refuse it when
- * the machine first starts, but the token would be used up by then. A member that is still joining
- * counts as up, because machines may join in parallel. */
+/* Refuses the join if the running voters would no longer be a majority once another voter is added.
+ * The leader checks this too when the new server starts, but by then the join token has been used
+ * up. A member that is still joining counts as running, because machines may join in parallel. */
 static enum err check_quorum(struct enroll_call *c, uint64_t replaced)
 {
     const struct cluster *cluster = replica_cluster(c->node);
@@ -126,9 +126,10 @@ static enum err check_region(struct enroll_call *c, struct span region, struct s
     return enroll_check_new_region(c, region, peer);
 }
 
-/* Checks the request against the pending joins. Sets *repeated if this machine has sent the request
- * before, perhaps with another address. A pending join of another machine at the same address is
- * replaced. */
+/* Checks that the join request does not conflict with another machine that has joined but not yet
+ * started. Sets *repeated if the same machine has already joined with this join token, even at
+ * another address. Another machine's pending join at the same address is no conflict, because this
+ * join replaces it. */
 static enum err check_admissions(struct enroll_call *c, const struct enroll_admission *own,
                                  struct span key, struct txn *t, bool *repeated)
 {
@@ -177,8 +178,9 @@ static enum err write_seal(struct enroll_call *c)
         return ERR_OK;
     if (source != SEAL_SOURCE_FILE)
         return enroll_refuse(c, ERR_JOIN_CONFLICT, "%s", obstacles[source]);
-    /* Send the seal key only if this member has --managed-tls-dir. API access is enough to create a
-     * CA and a join token, and must not be enough to obtain the key. */
+    /* Send the seal key only if the operator has opted in by starting this member with
+     * --managed-tls-dir. Otherwise an administrator with only API access could create a CA and a
+     * join token, and use them to obtain the seal key. */
     if (!c->node->params.managed_tls_dir[0])
         return enroll_refuse(c, ERR_JOIN_CONFLICT,
                              "a member without --managed-tls-dir does not send its seal key; copy "
@@ -336,7 +338,8 @@ static void on_membership_changed(void *context, const struct reconfigured *r)
              "member=%llx new_peer=%s", (unsigned long long)r->member, slog_quote(s->change_peer));
 }
 
-/* Returns why the leader does not make this change now, or NULL. */
+/* Runs on the leader. Returns the reason why the membership change `r` cannot be made now, or NULL
+ * if it can. */
 static const char *leader_refusal(struct node *n, const struct request *r)
 {
     if (r->type == REQUEST_MEMBER_REMOVE &&
@@ -362,10 +365,12 @@ static const char *refer_to_leader(struct node *n)
                         SPAN_ARG(leader->info.peer_url));
 }
 
-/* Takes one step towards adding the joining machine, which repeats its request until it is a
- * member. Several members may try to add it at once; the leader accepts only the first attempt.
- * Only the leader removes a member that is being replaced, because a follower may merely be cut off
- * from that member. */
+/* Starts the next membership change that a joining machine needs: removing the member that it
+ * replaces, or adding the machine. The machine repeats its request until it is a member. Several
+ * members may try to add it at once; the leader accepts only the first attempt.
+ *
+ * Only the leader starts the removal. A follower cannot tell whether the old member is down or just
+ * unreachable from that follower. */
 const char *enroll_admit_member(struct node *n, struct span peer_url)
 {
     struct enroll *s = n->state.enroll;

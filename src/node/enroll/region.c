@@ -1,9 +1,10 @@
-/* Adds the regions that have joined with a token, and keeps this region's addresses in the region
- * table equal to those of its members.
+/* Adds regions that have used a join token to the region table. Also keeps this region's addresses
+ * in the table equal to those of its members.
  *
- * A proposed table blocks all other changes until every region has confirmed it. So the leader
- * proposes a new region only once that region's first member answers, and withdraws the proposal if
- * it does not complete. Each step follows from the stored state, so a new leader continues. */
+ * A proposed change to the table blocks all other changes to it until every region has confirmed.
+ * So the leader proposes a new region only once that region's first member responds, and withdraws
+ * a proposal that does not complete. Each step is derived from the stored state, so a new leader
+ * can continue the work. */
 #include <stdio.h>
 #include "node/enroll/enroll_int.h"
 
@@ -156,8 +157,9 @@ static void advance_admission(struct node *n, const struct kv_version *v,
                                                 .n_urls = 1 });
 }
 
-/* Stops adding a region whose admission was revoked or has expired. The record is deleted last, so
- * that a new leader still knows which proposal to withdraw. */
+/* Stops adding a region whose permission to join (its admission record `v`) was revoked or has
+ * expired. Any proposal to add the region is withdrawn before the record is deleted, because a new
+ * leader needs the record to know what to withdraw. */
 static void abandon_admission(struct node *n, const struct kv_version *v,
                               const struct enroll_admission *a)
 {

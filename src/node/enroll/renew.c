@@ -2,10 +2,11 @@
  * certificate in the store. The TLS listeners reload the files by themselves.
  *
  * While a member replays its log or catches up, its store may show a CA that was replaced long ago.
- * So the files are updated to match the stored CA only after a read barrier. There is one
- * exception, so that a member whose certificate expired while it was down can reconnect. It may
- * renew the certificate early if the stored CA is the one that signed it, or that CA's
- * successor. */
+ * So the files are updated to match the stored CA only after a read barrier.
+ *
+ * There is one exception, so that a member whose certificate expired while it was down can
+ * reconnect. The member may renew before the read barrier if its certificate was signed by the
+ * stored CA or by that CA's predecessor. */
 #include "io/file/file.h"
 #include "io/tcp/tcp.h"
 #include "node/call/call.h"
@@ -66,9 +67,10 @@ const char *enroll_local_cert_hosts(struct node *n, struct arena *arena)
     return arena_take_text(arena, &b);
 }
 
-/* True if the certificate is in the last third of its lifetime and expires before the CA. Renewal
- * goes ahead even while the members disagree about the time, because an expired certificate would
- * lock this member out. */
+/* True if the certificate is due for renewal. It must be in the last third of its lifetime. It must
+ * also expire before the CA does, since renewing could not extend it otherwise. Renewal goes ahead
+ * even while the members disagree about the time, because an expired certificate would lock this
+ * member out. */
 static bool expires_soon(struct renewal *r, const struct x509_cert_info *certificate)
 {
     struct x509_cert_info ca;
@@ -119,7 +121,8 @@ static bool renew(struct renewal *r, const char *hosts, bool replaces)
     return true;
 }
 
-/* Deletes the records of members that were removed. */
+/* Adds operations to `t` that delete the certificate records of members that are no longer in the
+ * cluster. */
 static void delete_stale_reports(struct node *n, struct txn *t)
 {
     struct kv_range_result found = enroll_list_records(n, KEYS_CLUSTER_MEMBER);
@@ -207,9 +210,12 @@ static bool is_rejected(struct renewal *r, struct span file, struct span trusted
 }
 
 /* Renews this member's certificate if it has expired, so that the member can reconnect and catch
- * up. This is for a certificate `file` that does not match the stored CA, which happens in two
- * cases. After a crash at the end of a CA rotation, the file's chain is different. And if the
- * member was sealed or stopped when a rotation began, the certificate is from the previous CA. */
+ * up.
+ *
+ * This is called when the certificate chain in `file` does not match the stored CA, which has two
+ * causes. The member may have crashed at the end of a CA rotation, which leaves a different chain
+ * in the file. Or it was sealed or stopped when a rotation began, so its certificate is still from
+ * the previous CA. */
 static void renew_if_expired(struct renewal *r, struct span file, const char *hosts)
 {
     struct x509_cert_info info;
@@ -313,8 +319,8 @@ void enroll_renew_cert_if_due(struct node *n)
     int64_t now = loop_now_ms(n->loop), pause = n->params.managed_tls_ttl_s * 1000 / CHECKS_PER_TTL;
     update_currency(n);
     if (cluster_awaits_region(n) && regions_is_joining(n->machine.regions, 1))
-        /* Wait until the region has joined, because the CA may arrive before the keys that decrypt
-         * it. */
+        /* Do not renew while this region is still joining. The CA's record may be replicated before
+         * the encryption keys that are needed to decrypt its private key. */
         return;
     if (!v && regions_removal_reason(n->machine.regions)) {
         r.why = "this region was removed, so it no longer has the cluster CA";

@@ -52,9 +52,9 @@ static void respond(struct enroll_call *c, enum err e)
     call_answer_http(c->request.call, &a);
 }
 
-/* If the CA has changed, renews and reloads this member's certificate now instead of at the next
- * tick. `confman join` fetches the CAs, and then expects the server to present a certificate from
- * the newest CA. */
+/* If the cluster CA has changed, renews and reloads this member's certificate now instead of at the
+ * next tick. This is needed because `confman join` fetches the CAs, and then expects this member to
+ * present a certificate from the newest one. */
 static void adopt_new_ca(struct node *n)
 {
     const struct kv_version *v = kv_get(n->machine.kv, keys_prefix(KEYS_CLUSTER_CA), 0);

@@ -1,10 +1,12 @@
-/* Sets root's password to the hash that `confman reset-root` leaves in --managed-tls-dir. Whoever
- * can write there already has the member's key. The file is removed only after the change has been
- * applied, which is how that command learns of its success. */
+/* The server's side of `confman reset-root`. That command writes a password hash to a file in
+ * --managed-tls-dir, and the server makes it root's password. This needs no login, because anyone
+ * who can write to that directory already has the member's private key. The server removes the file
+ * after the change has been applied, which signals success to the command. */
 #include "io/file/file.h"
 #include "node/enroll/enroll_int.h"
 
-/* Reports a failure that a retry will not cure, in the log and to the waiting command. */
+/* Reports a permanent failure to reset root's password. Logs the reason, and writes it to the file
+ * that `confman reset-root` polls. */
 static void refuse(struct node *n, const char *why)
 {
     struct file *f;
@@ -23,8 +25,9 @@ static void on_reply(struct waiter *w, const struct reply *reply)
     struct span stored = SPAN_NONE;
     bool no_password;
     if (!span_is(enroll_read_tls_file(n, ENROLL_RESET_FILE, &n->turn), reset->hash))
-        /* The file no longer holds the hash that was proposed, so this `confman reset-root` has
-         * given up. Leave the file alone, since it may belong to a newer run. */
+        /* The file no longer holds the password hash that was proposed, so the `confman reset-root`
+         * run that wrote it has given up. Leave the file alone, since it may belong to a newer
+         * run. */
         return;
     if (reply->err == ERR_REGION_ELSEWHERE)
         refuse(n, "users are changed in the home region; run this on one of its members");

@@ -2,7 +2,8 @@
 #include "io/cipher/cipher.h"
 #include "node/enroll/enroll_int.h"
 
-/* Returns the token's ID, which is the start of the hash in hexadecimal. */
+/* Hashes a join token's secret into `hash`. Returns the token's ID, which is the start of that hash
+ * in hexadecimal. */
 static struct span hash_secret(struct span secret, uint8_t hash[CIPHER_HASH], struct arena *arena)
 {
     char *digits = arena_zero(arena, ENROLL_ID_DIGITS + 1);
@@ -147,8 +148,9 @@ static void delete_if_unchanged(struct txn *t, const struct kv_version *v)
     txn_delete(t, kv_key(v), SPAN_NONE);
 }
 
-/* Old records are deleted along with the creation of a token, so they need no background task.
- * Returns the number of tokens that remain. */
+/* Adds operations to `t` that delete obsolete admission records, and join tokens that expired more
+ * than ENROLL_ADMISSION_TTL_S ago. Returns the number of tokens that remain. This runs whenever a
+ * token is created, so no background cleanup is needed. */
 static size_t delete_old_records(struct node *n, struct txn *t)
 {
     struct kv_range_result tokens = enroll_list_records(n, KEYS_CLUSTER_TOKEN);

@@ -213,7 +213,8 @@ void eureka_handle_request(struct call *call, const struct http_request *r)
     call->protocol = q;
     q->owner = call;
     q->zips = http_header_lists(r, "accept-encoding", "gzip");
-    /* A write that is refused before it is decoded needs an audit record too. */
+    /* Guess from the HTTP method whether this is a write, so that it is audited even if it is
+     * refused before being decoded. */
     call->writes = http_method_in_list("PUT, POST, DELETE", r->method);
     call_accept_http(call, r, &protocol);
 }

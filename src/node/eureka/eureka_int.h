@@ -25,8 +25,8 @@ struct eureka_api {
     /* Encoding thousands of instances is slow and delays Raft. So a large list of all services is
      * cached as of `revision`, and served unchanged until `until_ms`. */
     int64_t revision, until_ms;
-    /* Samples of the store's revision, newest first. Eureka's delta response omits the changes
-     * before the oldest sample. */
+    /* Periodic samples of the store's revision, newest first. They define which changes are recent:
+     * Eureka's delta response lists only those after the oldest sample. */
     struct {
         int64_t at_ms, revision;
     } marks[EUREKA_MARKS];

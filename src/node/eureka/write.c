@@ -63,10 +63,10 @@ static int64_t claim_revision(const struct catalog_service *s, struct span vip, 
     return oldest;
 }
 
-/* True if another service, which the caller may not register, was first to claim one of this
- * registration's VIP addresses (Eureka's virtual host names). Sets q->why in that case. The
- * transaction cannot detect this race with a compare, because a VIP address has no key in the
- * store. */
+/* True if this registration has lost a race for one of its VIP addresses (Eureka's virtual host
+ * names), and sets q->why in that case. It has lost if another service registered the address
+ * first, and the caller has no permission to register that service. The transaction cannot detect
+ * this race with a compare, because a VIP address has no key in the store. */
 static bool lost_claim(struct eureka_query *q)
 {
     struct node *n = q->owner->node;
@@ -174,11 +174,12 @@ static bool has_foreign_owner(struct eureka_query *q, struct span vip)
     return found;
 }
 
-/* True if the caller may not use `vip`, a name under which Eureka clients look up instances. That
- * is the case if it is the name or a VIP address of a service that the caller may not register.
+/* True if the caller may not use the VIP address `vip`, a name under which Eureka clients look up
+ * instances. It is refused if another service has `vip` as its name or VIP address, and the caller
+ * has no permission to register that service.
  *
- * An application may keep a VIP address that it already has, unless another service has that name
- * or owns the address. If nobody uses `vip` yet, it is added to q->claimed. */
+ * An application that already has `vip` may keep it, unless another service is named `vip` or owns
+ * it (see owns_vip). If nobody uses `vip` yet, it is added to q->claimed. */
 static bool is_foreign_vip(struct eureka_query *q, struct span vip)
 {
     struct node *n = q->owner->node;
@@ -314,9 +315,9 @@ static enum err set_override(struct call *call, const struct catalog_instance *s
     return build_record(eureka_of(call), &info);
 }
 
-/* Eureka lets an operator force an instance's status to UP. This stores that override if it is
- * requested and the instance itself reports another status. It removes a stored UP override if
- * anything else is requested. */
+/* Stores or removes Eureka's status override UP, with which an operator forces an instance to count
+ * as up. The override is stored if the request asks for UP while the instance reports another
+ * status. It is removed if the request asks for anything other than UP. */
 static void override_up(struct call *call, enum err e)
 {
     struct eureka_query *q = eureka_of(call);

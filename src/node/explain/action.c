@@ -48,10 +48,12 @@ static enum err add_rest(struct explanation *x, const char *verb, const char **d
     return plan_rest(x, verb, add_request(x, (struct request){ 0 }), detail);
 }
 
-/* Adds `read` to the requests to authorize. For an inherited config or flag, the grant is needed in
- * the ancestor environment that defines it. Naming that environment in the answer would reveal that
- * the key exists, so it is named only if the caller of can-i may read the key in the queried
- * environment. */
+/* Adds `read` to the requests to authorize, and sets x->action.scope to the environment in which
+ * the user needs a grant. For an inherited config or flag, that is the ancestor environment that
+ * defines it.
+ *
+ * Naming the ancestor reveals that the key exists. So the scope is set only if the caller of can-i
+ * may read the key in the queried environment. */
 static void add_read(struct explanation *x, struct request read)
 {
     struct request own = call_resource_to_request(call_key_resource(CALL_READ, x->action.key));
@@ -107,10 +109,10 @@ static void build_secret(struct explanation *x)
         add_resource(x, call_key_resource(CALL_PUT, read->range.key));
 }
 
-/* Lists the permissions that reading or changing a service needs. A change is modeled on an
- * instance whose host and ID are the placeholder "-". It needs read and write permission on the
- * instance's three keys (record, health, maintenance), because it compares each key before writing
- * it. */
+/* Lists the permissions needed to read or change a service. A change is checked as a write to a
+ * dummy instance whose host and ID are "-". It needs both read and write permission on the
+ * instance's three keys (record, health, maintenance), because a real write compares each key
+ * first. */
 static void build_service(struct explanation *x)
 {
     const struct can_i_query *q = x->query;

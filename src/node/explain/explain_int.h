@@ -8,7 +8,8 @@
 
 enum { EXPLAIN_REQUESTS_MAX = 6 };
 
-/* What a user must be allowed to do for a verb on a resource. */
+/* The action that can-i is asked about, expressed as the store requests that the user must be
+ * authorized for. */
 struct explain_action {
     struct request requests[EXPLAIN_REQUESTS_MAX];
     size_t n_requests;

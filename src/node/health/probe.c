@@ -209,14 +209,16 @@ static void dial(struct probe *p)
         fail(p, !refused, why);
 }
 
-/* The target of a redirect is subject to the same rules as that of a check. */
+/* Connects to the destination of an HTTP redirect. Its address must pass the same restrictions as
+ * the check's original target. */
 static void dial_redirect(void *context)
 {
     struct probe *p = context;
     const char *why = probe_resolve_target(p);
-    /* If the check's output may show only the HTTP status, leave the redirect's destination out of
-     * the error message, since it is part of the response. If the destination could not be
-     * resolved, `status_only` still has the value for the host that sent the redirect. */
+    /* The redirect's destination comes from the server's response, so hide it in error messages if
+     * the check's output may show only the HTTP status (`status_only`). probe_resolve_target
+     * updates `status_only` for the destination. If it cannot resolve the destination, the setting
+     * for the redirecting host still applies. */
     struct span to = p->words.status_only ? SPAN("another address") : p->target.authority;
     if (p->resolving)
         loop_timer_set(p->node->loop, &p->lookup,

@@ -72,13 +72,13 @@ static bool is_member_port(struct node *n, const struct catalog_address *a, uint
     return false;
 }
 
-/* Copies the addresses of the instance and its node to p->owner. Also decides whether the node's
- * address may be probed even if it is loopback, link-local or otherwise special.
+/* Copies the addresses of the instance and its node to p->owner. Also sets `trusts_home`, which
+ * allows probing the node's address even if it is loopback, link-local or otherwise special.
  *
- * This is never allowed for a node that a client registered by name. For a node identified by its
- * IP address, it is allowed only for loopback and for members' addresses. Other addresses may be
- * made up: earlier releases stored a client-chosen node name that looked like an IP address just
- * like a real source address. */
+ * A node that a client registered by name is never trusted. A node identified by its IP address is
+ * trusted only if that is a loopback address or a member's address. Any other address could be
+ * forged, because earlier releases did not distinguish a real source address from a client-chosen
+ * node name that looked like one. */
 void probe_copy_instance_info(struct probe *p, const struct catalog_instance *i)
 {
     const struct catalog_agent *agent = i->agent;
@@ -111,8 +111,9 @@ static bool may_probe_home(const struct probe_owner *o)
 bool probe_match_instance_address(const struct probe_owner *o, struct span name,
                                   struct catalog_address *a)
 {
-    /* Treat a loopback target as the instance's host. For a host name, do so only if the instance
-     * is local: the name was resolved on this member, so loopback means this member's host. */
+    /* A loopback target stands for the instance's own host. If the target is a host name that
+     * resolved to loopback, accept it only for an instance on this member's host. The name was
+     * resolved here, so the result says nothing about another host. */
     if (means_this_host(a) && may_probe_home(o) && (!name.len || o->is_local)) {
         /* Keep the target's address family, because a local instance may listen on only one of
          * 127.0.0.1 and ::1. */

@@ -8,11 +8,15 @@ static struct catalog_address address(const char *text)
     return a;
 }
 
-/* Tests which address is probed for an instance that was registered at 10.0.0.6 or as "db". */
+/* Tests which address a health check may probe. The instance has registered either the address
+ * 10.0.0.6 or the host name "db". */
 TEST(probe_asks_the_instance_alone)
 {
     static const struct {
-        const char *home, *name, *address, *asked; /* asked is "" if the target is refused */
+        /* `home` is the host that registered the instance. `name` and `address` are the check's
+         * target. `asked` is the address that must be probed, or "" if the target must be
+         * refused. */
+        const char *home, *name, *address, *asked;
     } table[] = {
         { "10.0.0.5", "", "10.0.0.6", "10.0.0.6" },
         { "10.0.0.5", "", "::ffff:10.0.0.6", "10.0.0.6" },

@@ -13,11 +13,12 @@ struct probe_owner {
     struct catalog_address home;
     /* The address in the instance's registration, or `home` if it gives none. */
     struct catalog_address registered;
-    /* Host names for `home` and `registered`, if these are not IP addresses. */
+    /* If `home` or `registered` was given as a host name, that name is in `home_name` or `name`,
+     * respectively. */
     struct span home_name, name;
     /* True if `home` may be probed even if it is loopback or otherwise special. */
     bool trusts_home;
-    bool is_local; /* `home` is this member's host */
+    bool is_local; /* true if the instance was registered from this member's host */
     /* True if `home` is the address of a Consul node that was registered by name. A later
      * registration can change such an address. */
     bool is_named;
@@ -26,7 +27,7 @@ struct probe_owner {
 struct probe {
     struct node *node;
     struct probe *next, *prev;
-    uint64_t check_hash;         /* its key in probes_by_check */
+    uint64_t check_hash;         /* this probe's key in the map probes_by_check */
     struct catalog_report found; /* the result; its spans live in the arena */
     struct catalog_record record;
     const struct catalog_check *check;
@@ -52,7 +53,8 @@ struct probe {
 void probe_finish(struct probe *p, enum catalog_status status, bool no_response,
                   struct span output);
 
-/* Sets p->owner, which stays valid when the instance changes. */
+/* Copies the addresses of the instance and its node to p->owner, so that they stay valid if the
+ * instance changes during the probe. */
 void probe_copy_instance_info(struct probe *p, const struct catalog_instance *i);
 /* Sets p->address to the address of p->target, and p->words.status_only. Returns NULL, or the
  * reason why it cannot be probed; sets p->resolving if that reason is temporary. */

@@ -17,7 +17,9 @@ struct script {
     struct buf says;
 };
 
-/* probe_parse_target has ensured that the name cannot escape the operator's folder. */
+/* Writes the script's path to `out`. Returns NULL, or the reason why the script cannot run. The
+ * path cannot leave the --check-scripts folder, because probe_parse_target accepts only plain file
+ * names. */
 static const char *path_of(const struct probe *p, char *out, size_t size)
 {
     const char *folder = p->node->params.check_scripts;

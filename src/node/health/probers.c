@@ -22,7 +22,9 @@ enum {
     PROBERS_HIDDEN_MS = 60000,
     /* Retry delay when too many probes are running or a DNS lookup is pending. */
     PROBERS_RETRY_MS = 1000,
-    PROBERS_MOVES_MAX = 100, /* instances moved at once when a host's address changes */
+    /* When a member's address changes, its instances are moved to the new address this many at a
+     * time. */
+    PROBERS_MOVES_MAX = 100,
 };
 
 /* True if the active health checks are distributed among the members. Until all members run a
@@ -39,8 +41,9 @@ static bool is_ready_leader(const struct node *n)
 
 /* ---- running probes ---- */
 
-/* True if this member should probe the check. That is mainly so if the check is assigned to it, or
- * if another member's probe timed out and this member was chosen to confirm the failure. */
+/* True if this member should run the health check. Normally the check must be assigned to this
+ * member, or this member was chosen to confirm a timeout that another member has reported. A member
+ * that is cut off from the quorum and accepts provisional writes runs all checks itself. */
 static bool is_assigned_here(struct node *n, const struct catalog_ttl *t)
 {
     const struct catalog *c = n->state.health->catalog;
@@ -122,7 +125,8 @@ static bool adopt_assignment(struct node *n)
 
 /* ---- the leader: recording results ---- */
 
-/* Returns the member that has to confirm a failure, or 0 if the reporter's result suffices. */
+/* Decides whether a second member must repeat a probe that got no response, before the check
+ * becomes critical. Returns that member's ID, or 0 if the result from member `from` is enough. */
 static uint64_t second_opinion(struct node *n, uint64_t from, const struct catalog_instance *i,
                                const struct catalog_check *c, const struct catalog_report *f)
 {
@@ -255,8 +259,8 @@ static struct contact *contact_of(struct probers *p, uint64_t id)
     return spare;
 }
 
-/* True if the member should run probes. A member that already does continues until it goes
- * silent. */
+/* True if member `id` should be assigned health checks. A member that already has checks keeps them
+ * until the leader has not heard from it for PROBERS_SILENT_MS. */
 static bool should_probe(struct node *n, uint64_t id)
 {
     struct health_checks *d = n->state.health;
@@ -310,8 +314,8 @@ static void move_from(struct node *n, const struct catalog_agent *a, struct span
 }
 
 /* True if no cluster member has the address `a`. When a member changes its address, the instances
- * registered from the old one move with it. That must not happen if another member has the old
- * address, since the instances may be that member's. */
+ * registered from its old address are moved to the new one. This is safe only if the old address is
+ * now unused, because the instances could otherwise belong to the member that has it. */
 static bool is_vacated(struct node *n, const struct catalog_address *a)
 {
     struct catalog_member m;
@@ -325,9 +329,9 @@ static bool is_vacated(struct node *n, const struct catalog_address *a)
 }
 
 /* Returns the address to store for member `i` in the list of probing members. If the member's
- * address has changed, the instances that were registered from its host must move to the new
- * address, and the old one is returned until they have. The old address is also kept if the
- * member's host name cannot be resolved. */
+ * address has changed, this starts moving the instances registered from the old address to the new
+ * one. It keeps returning the old address until all of them have moved. It also returns the old
+ * address if the member's host name cannot be resolved. */
 static struct catalog_address address_of(struct node *n, size_t i)
 {
     const struct catalog *c = n->state.health->catalog;
@@ -399,7 +403,8 @@ bool probers_run_due_checks(struct node *n)
     more = run_due_checks(n) || more;
     if (d->probers.found.len) {
         flush_results(n);
-        more = true; /* queued frames are flushed in the next iteration */
+        /* Request another loop iteration, which sends the results that were just queued. */
+        more = true;
     }
     return more;
 }

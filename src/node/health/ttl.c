@@ -195,8 +195,9 @@ bool heartbeat_on_peer_frame(struct node *n, uint64_t from, const struct peer_fr
 
 /* ---- the leader: expiring checks ---- */
 
-/* True if the member that received the check's last heartbeat is reachable. If it is not, the
- * client may be healthy and merely unable to reach that member. */
+/* True if the leader can reach the member that received the check's last heartbeat. If that member
+ * is unreachable, missing heartbeats do not show that the instance has failed: it may just be
+ * unable to reach that member too. */
 static bool receiver_is_reachable(struct node *n, const struct catalog_ttl *t)
 {
     const struct heartbeats *h = &n->state.health->heartbeats;
@@ -238,8 +239,8 @@ static bool may_expire_now(struct node *n, const struct catalog_ttl *t)
                                                            loop_wall_ms(n->loop)));
 }
 
-/* Returns how long expiry of the check has been postponed. The start is in the record, so it
- * survives a leader change. */
+/* Returns how long the check's expiry has been postponed, or 0 if it is not postponed. The start
+ * time is stored in the instance's record, so it survives a leader change. */
 static int64_t held_ms(struct node *n, const struct catalog_ttl *t)
 {
     struct catalog_record r;
@@ -280,8 +281,9 @@ static void handle_overdue(struct node *n, struct catalog_ttl *t)
         catalog_timer_cancel(d->catalog, t);
     } else if (held >= most || (!held && may_expire_now(n, t))) {
         n->metrics.heartbeats_missed += propose_expiry(n, t) == ERR_OK;
-        /* The expiry is proposed again unless it has been applied when this timer fires. The
-         * checks of one instance share a key, so their retries must not coincide. */
+        /* Set a timer to propose the expiry again, in case this proposal is not applied. Each check
+         * of an instance gets a different delay, because the checks share one key and simultaneous
+         * writes would conflict. */
         catalog_timer_postpone(d->catalog, t,
                                now + HEARTBEAT_RETRY_MS + t->at * HEARTBEAT_STAGGER_MS);
     } else if (!i->port) {

@@ -54,7 +54,9 @@ struct subsystem {
     /* Called once the state is loaded, before serving begins. Logs the reason and returns false on
      * failure. */
     bool (*begin)(struct node *n);
-    void (*end)(struct node *n);   /* Stops connections and threads, and whatever waits for them. */
+    /* Called at shutdown. Closes the subsystem's connections, stops its threads, and ends any work
+     * that is waiting for them. */
+    void (*end)(struct node *n);
     void (*close)(struct node *n); /* Frees memory, after all subsystems have ended. */
     /* Called after a command has changed keys, before its client is answered. d is valid only
      * during the call. */
@@ -70,16 +72,17 @@ struct subsystem {
      * callback. */
     void (*authorized)(struct node *n, const struct reply *reply);
     void (*reauthorize)(struct node *n); /* Called when users, roles or permissions have changed. */
-    /* Called before old key versions are freed. Returns false if another thread may still read
-     * some; that thread wakes the loop later, and the call is repeated. */
+    /* Called before old key versions are freed. Returns false if another thread may still be
+     * reading them. That thread wakes the event loop when it is done, and this callback then runs
+     * again. */
     bool (*recall)(struct node *n);
-    /* Called when a received checkpoint is about to replace the state, which must not be used any
-     * more. */
+    /* Called when a received checkpoint is about to replace the state machine. The subsystem must
+     * drop all its references to the old state. */
     void (*dropped)(struct node *n);
     void (*installed)(struct node *n); /* called when a received checkpoint has been loaded */
-    /* While a received checkpoint is being loaded, the node's state machine is empty. The
-     * `iteration`, `tick`, `measure`, `series` and `health` callbacks then run only for subsystems
-     * that set this flag. */
+    /* If true, the `iteration`, `tick`, `measure`, `series` and `health` callbacks also run while a
+     * received checkpoint is being loaded. They are skipped by default, because the state machine
+     * is empty during that time. */
     bool runs_while_loading;
     /* Does a limited step of long work on the state, once per loop iteration but not while the
      * state is being replaced. Returns true if more work is ready. */
@@ -103,7 +106,8 @@ struct subsystem {
     /* Encodes an error for the clients of the subsystem's own listeners. If NULL, http_build_error
      * is used. */
     void (*problem)(enum err e, const char *detail, struct arena *arena, struct http_answer *out);
-    const struct checkpoint_readers *readers; /* set by exactly one subsystem */
+    /* Set only by the one subsystem that sends checkpoints to clients. */
+    const struct checkpoint_readers *readers;
 };
 
 struct subsystems {
@@ -111,9 +115,9 @@ struct subsystems {
     size_t n;
     const struct checkpoint_readers *readers;
     const struct hooks *hooks; /* see node/call/hooks.h */
-    /* NULL-terminated lists of the frequent callbacks, so that subsystems without them cost nothing
-     * per iteration or command. The list `foreign` holds the `changed` callbacks that also want
-     * changes to keys that are not reserved. */
+    /* NULL-terminated lists of the callbacks that run most often, so that dispatching need not
+     * visit subsystems that lack them. `foreign` is the subset of `changed` that is called even if
+     * none of confman's reserved keys has changed (see `ours_alone`). */
     void (*changed[SUBSYSTEMS_MAX + 1])(struct node *n, const struct machine_done *d);
     void (*foreign[SUBSYSTEMS_MAX + 1])(struct node *n, const struct machine_done *d);
     bool (*step[SUBSYSTEMS_MAX + 1])(struct node *n);
@@ -211,13 +215,13 @@ struct node {
     struct loop *loop;
     struct machine machine;
     struct etcd_header header;  /* cluster id, member id and term */
-    struct prng request_ids[2]; /* generate the two halves of request IDs */
+    struct prng request_ids[2]; /* random generators, one for each half of a request ID */
     struct subsystems subsystems;
     struct states state;
 };
 
-/* True in a test copy of a cluster, which must not contact any system but its own members and the
- * key service of its seal. */
+/* True if this cluster is a test copy (`snapshot restore --copy`). A test copy may contact only its
+ * own members, and the external key service that unseals it. */
 static inline bool node_is_copy(const struct node *n)
 {
     return cluster_id_is_test_copy(n->header.cluster_id);

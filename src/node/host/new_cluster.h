@@ -7,9 +7,9 @@
 #include "core/raft/raft.h"
 #include "node/params/param.h"
 
-/* Computes the initial members of a new cluster. The ids are the same on every member, and change
- * with the cluster token. *self is this member's id. On ERR_BAD_REQUEST, why (PARAM_WHY_MAX bytes)
- * has the reason. */
+/* Computes the initial members of a new cluster. Every member computes the same member IDs and
+ * cluster ID; a different --initial-cluster-token gives different IDs. *self is this member's ID.
+ * On ERR_BAD_REQUEST, `why` (PARAM_WHY_MAX bytes) has the reason. */
 enum err new_cluster_compute_members(const struct params *p, struct raft_member *out, size_t *count,
                                      uint64_t *cluster, uint64_t *self, struct buf *infos,
                                      char *why) MUST_CHECK;
@@ -17,10 +17,10 @@ enum err new_cluster_compute_members(const struct params *p, struct raft_member 
 /* Returns the cluster id of a cluster that started with only this member. */
 uint64_t new_cluster_id_from_sole_member(uint64_t member);
 
-/* Returns a cluster id that marks the cluster as a test copy (`snapshot restore --copy`). The mark
- * is in the low 32 bits. As part of the id, it survives restarts, reaches every member that joins,
- * and cannot be removed by a write. A cluster restored from the copy's backup gets a new id without
- * the mark. */
+/* Returns a cluster ID whose low 32 bits mark the cluster as a test copy (`snapshot restore
+ * --copy`). Because the mark is part of the ID, it survives restarts, reaches every member that
+ * joins, and cannot be removed by a write. Restoring a backup of the test copy gives a new ID
+ * without the mark. */
 uint64_t new_cluster_id_for_test_copy(uint64_t cluster);
 bool cluster_id_is_test_copy(uint64_t cluster);
 #define COPY_OMITS "sinks, health checks, regions, scheduled backups and requests to other servers"

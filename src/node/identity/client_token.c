@@ -24,9 +24,9 @@ static bool is_marked_since(struct node *n, struct span root, struct span name, 
     return marker && marker->mod_revision > revision;
 }
 
-/* Returns the storage name of the built-in Vault auth method that issued the token, or an empty
- * span if none did. A token from a confman user's password login belongs to no auth method: like
- * Vault's root token, it stays valid when auth methods are disabled. */
+/* Returns "auth:approle" or "auth:userpass" if that built-in auth method issued the Vault token,
+ * and an empty span otherwise. A token obtained with a confman user's password belongs to no auth
+ * method. Like Vault's root token, it stays valid when auth methods are disabled. */
 static struct span built_in_store(const struct bearer_token *t)
 {
     if (span_starts(t->role, SPAN(BEARER_ROLES)) ||
@@ -165,9 +165,9 @@ static bool infer_origin(struct node *n, struct bearer_token *t)
     if (created && span_starts(t->user, SPAN(ACCOUNT_USER_PREFIX))) {
         t->origin = (struct bearer_origin){ .kind = BEARER_ORIGIN_KEY };
     } else if (!t->origin.password.len) {
-        /* The user has no password, so the token must have been obtained with a certificate or an
-         * OIDC token. That credential cannot be identified now, so limit the token to the default
-         * TTL. */
+        /* The user has no password, so this Vault token must have been obtained with a client
+         * certificate or through OIDC. It is unknown which credential that was and when it expires,
+         * so let the Vault token live for at most the default TTL from now. */
         t->origin.kind = BEARER_ORIGIN_NONE;
         t->origin.ends_ms = loop_wall_ms(n->loop) + BEARER_TTL_DEFAULT_S * 1000LL;
     }

@@ -106,9 +106,9 @@ static bool account_of(struct node *n, const struct bearer_token *t, struct acco
            account_load(n, span_from(t->user, prefix.len), out, &revision) == ERR_OK;
 }
 
-/* Returns the key of service account `a` that was used to obtain the Vault token `t`, or NULL. Some
- * tokens do not record their key. For those, it considers the keys that existed when the token was
- * created, and returns the one that expires last. */
+/* Returns the key of service account `a` with which the Vault token `t` was obtained, or NULL. If
+ * the token does not record a key ID, any key that existed at the token's creation could have been
+ * used. Of those keys, the one that expires last is returned. */
 static const struct account_key *key_of(const struct account *a, const struct bearer_token *t)
 {
     const struct account_key *best = NULL;
@@ -128,9 +128,9 @@ struct span credential_get_account_key_id(struct node *n, const struct bearer_to
     return k ? arena_copy(&n->turn, span_of(k->id, ACCOUNT_ID)) : SPAN_NONE;
 }
 
-/* Returns when the token becomes invalid because of its service account: the expiry time of the
- * account key, BEARER_ENDED if it is already invalid, or 0 for never. Disabling an account
- * invalidates all its tokens, however they were obtained. */
+/* Returns the expiry time that the Vault token `t` inherits from the service account key with which
+ * it was obtained, or 0 if there is none. Returns BEARER_ENDED if that key is gone or the account
+ * is disabled. Disabling an account invalidates all its tokens, however they were obtained. */
 static int64_t account_end_ms(struct node *n, const struct bearer_token *t)
 {
     struct account a;
@@ -147,8 +147,8 @@ int64_t credential_expiry_ms(struct node *n, const struct bearer_token *t)
 {
     const struct bearer_origin *o = &t->origin;
     bool session = o->kind == BEARER_ORIGIN_SESSION || o->kind == BEARER_ORIGIN_JWT;
-    /* A password change invalidates the token. For a token obtained with a client certificate, this
-     * applies only if the user had a password at that time. */
+    /* Changing the user's password invalidates the Vault token. A token obtained with a client
+     * certificate is affected only if the user had a password when the token was issued. */
     if ((session || o->kind == BEARER_ORIGIN_PASSWORD || o->password.len) &&
         !span_equal(o->password, password_fingerprint(n, t->user, &n->turn)))
         return BEARER_ENDED;

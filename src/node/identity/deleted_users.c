@@ -3,8 +3,8 @@
 #include "base/hash.h"
 #include "node/identity/login_int.h"
 
-/* At this size the index is rebuilt, keeping only the deletions that are still in the journal of
- * auth changes. */
+/* When the map of deleted users reaches this size, it is rebuilt from the journal of auth changes.
+ * This drops the deletions that the journal no longer holds. */
 enum { DELETED_USERS_MAX = 2 * JOURNAL_LINES_MAX };
 
 static int64_t deleted_at(const struct node *n, struct span user)
@@ -35,8 +35,9 @@ void deleted_users_load_from_journal(struct node *n)
         record_line(n, i);
 }
 
-/* True if the applied command deleted a user. A deletion replicated from another region has no
- * journal entry and arrives as a password change, so this checks whether the user still exists. */
+/* True if the applied command deleted a user. A deletion replicated from another region is reported
+ * as REQUEST_USER_PASSWORD, and has no entry in the auth journal. So for that reply type, this
+ * checks whether the user still exists. */
 static bool is_deletion(const struct node *n, const struct reply *reply)
 {
     struct span hash;

@@ -1,9 +1,11 @@
 /* identity: authenticates callers by token, password, client certificate or OIDC issuer.
  *
- * A verified token or password is cached for a while by the node (token.h) and by the connection
- * that last presented it, so checking it again costs only a byte comparison. Any change to users or
- * roles invalidates the cache. Simple tokens are the exception: they are revoked when their user is
- * deleted, the password changes or auth is disabled (as in etcd's server/auth/store.go).
+ * A verified token or password is cached for a while, both by the node (token.h) and by the
+ * connection that last presented it. Checking it again then costs only a byte comparison. Any
+ * change to users or roles invalidates these caches.
+ *
+ * etcd's "simple" tokens (--auth-token simple) survive such changes. They are revoked when their
+ * user is deleted, the password changes or auth is disabled (as in etcd's server/auth/store.go).
  *
  * bcrypt and token signing run on worker threads, which start on first use and have a bounded
  * queue. */
@@ -54,7 +56,9 @@ struct proven {
 
 /* The remote end of a client connection, and the credentials that it has presented. */
 struct origin {
-    const char *protocol; /* the listener's protocol; NULL if it serves the client APIs */
+    /* The name of the API, such as "consul", if the listener serves only that API; NULL for the
+     * general client listeners. */
+    const char *protocol;
     int fd;
     bool tls;
     bool local; /* connected through a Unix socket */
@@ -86,8 +90,9 @@ struct caller_ops {
 
 /* A service account key that has been verified against the account's record. */
 struct verified_key {
-    int64_t account_revision; /* 0 if no key was verified */
-    int64_t expires_ms;       /* 0 if the key never expires */
+    /* Revision of the account's record when the key was verified; 0 if no key was verified. */
+    int64_t account_revision;
+    int64_t expires_ms; /* 0 if the key never expires */
     uint8_t token_hash[32];
 };
 
@@ -103,10 +108,12 @@ struct caller {
     bool basic;       /* the credential is a password, not a token */
     bool certificate; /* the client certificate may authenticate this call */
     bool waits;       /* authentication is still in progress */
-    bool granted;     /* the API has already authorized the request (login_set_identity) */
-    bool lost;        /* a stream's credential was revoked (login_credential_is_revoked) */
-    bool confirmed;   /* the credential was checked against up-to-date state */
-    bool for_keys;    /* the call is waiting for the OIDC issuer's signing keys */
+    /* True if the protocol has authorized the request by its own rules, so roles are not checked
+     * (login_set_identity). */
+    bool granted;
+    bool lost;      /* a stream's credential was revoked (login_credential_is_revoked) */
+    bool confirmed; /* the credential was checked against up-to-date state */
+    bool for_keys;  /* the call is waiting for the OIDC issuer's signing keys */
     /* Index of the OIDC issuer: 0 is --oidc-issuer, the others come from --oidc-issuers-file. */
     uint8_t issuer;
     bool has_waited; /* has already waited once for the issuer's keys */
@@ -122,7 +129,7 @@ struct caller {
      * password that this member has not seen yet. */
     uint64_t fence;
     uint64_t index; /* log index that must be applied before the call resumes */
-    /* When the call stops waiting to be authenticated; 0 while it waits for a password check. */
+    /* Deadline for the call's authentication. It is 0 while the call waits for a password check. */
     int64_t until_ms;
     struct login *login; /* the pending password check */
     struct span nonce;   /* nonce of the OIDC login; empty if none */
@@ -156,14 +163,15 @@ enum err login_check_body_size(const struct call *call, size_t bytes) MUST_CHECK
  * password change invalidates both the password and the tokens obtained with it. Once true, the
  * result stays true. */
 bool login_credential_is_revoked(struct call *call, struct span user);
-/* True if the user is refused with any credential: its service account is disabled, or this region
- * no longer trusts its copy of the users. */
+/* True if the user must be refused even with a valid credential. Either the user is a disabled
+ * service account, or this region's copy of the users and roles is too stale to be trusted. */
 bool login_user_is_blocked(struct node *n, struct span user);
 /* Finds the user of an HTTP request that is refused before authentication, for the audit log. It
  * never waits, so it does not check a password or an OIDC token. */
 void login_identify_refused_caller(struct call *call);
-/* A gRPC call is authenticated by its headers, but the client can delay the message. This makes the
- * message fail if the credential is no longer valid. */
+/* Checks the credential again when a gRPC call's first message arrives, and makes the request fail
+ * if it is no longer valid. The call was authenticated from its headers, and a client can send the
+ * message much later. */
 void login_recheck_before_first_message(struct call *call);
 /* True if the call's credential must still be checked against up-to-date state, because another
  * member may have revoked it. */
@@ -237,8 +245,8 @@ int64_t credential_expiry_ms(struct node *n, const struct bearer_token *t);
 
 /* ---- client_token.c: Vault tokens (core/bearer) ---- */
 
-/* Returns the store key of a token, or an empty span if text is not a Vault token. *index is the
- * log index at which the token was created. */
+/* Returns the store key of the Vault token `text`, or an empty span if `text` is not a Vault token.
+ * Sets *index to the Raft log index at which the token was created. */
 struct span client_token_to_store_key(struct node *n, struct span text, uint64_t *index);
 /* Reads the token stored at key. Returns ERR_AUTH_TOKEN unless it is currently valid. */
 enum err client_token_load_if_valid(struct node *n, struct span key,
@@ -261,8 +269,8 @@ struct auth_goal;
 enum reconcile_mode {
     /* The change is made with the client's permissions, and is the last write of its request. */
     RECONCILE_LAST_WRITE,
-    /* The change is made with the client's permissions, and its request has more writes to
-     * follow. */
+    /* The change is made with the client's permissions, and the same request makes more writes
+     * afterwards. */
     RECONCILE_FIRST_WRITE,
     RECONCILE_BY_NODE, /* The node makes the change with its own permissions. */
 };
@@ -292,9 +300,9 @@ struct span url_ticket_create_for_flag_stream(struct call *call, struct span env
 
 /* ---- service accounts and OIDC, for the REST handlers ---- */
 
-/* account_load reads the named account and its mod revision. It returns ERR_NOT_FOUND, with
- * revision 0, if there is no such account. */
 struct account;
+/* Reads the named account and its mod revision. It returns ERR_NOT_FOUND, with revision 0, if there
+ * is no such account. */
 enum err account_load(struct node *n, struct span name, struct account *out,
                       int64_t *revision) MUST_CHECK;
 /* Schedules the token to be revoked at from_ms; using the token does not postpone that. The
@@ -333,8 +341,9 @@ void oidc_send_login_error(struct call *call, enum err e, const char *detail);
 /* GET /v1/logout/oidc: redirects the browser so that it also signs out at the issuer. */
 #define OIDC_LOGOUT_PATH "/v1/logout/oidc"
 void oidc_redirect_to_logout(struct call *call);
-/* Builds the issuer's logout URL, for clients that cannot use the redirect. *out is empty if the
- * issuer has none. hint is the login's ID token. */
+/* Builds the OIDC issuer's logout URL, for clients that cannot follow the redirect from
+ * OIDC_LOGOUT_PATH. *out is empty if the issuer has no logout endpoint. `hint` is the ID token from
+ * the user's login. */
 void oidc_logout_url(struct node *n, struct span hint, struct arena *arena, struct span *out);
 /* oidc_handle_backchannel_logout handles POST /v1/logout/oidc, by which the issuer reports a
  * logout. oidc_continue_backchannel_logout is called after each batch of the user's sessions has

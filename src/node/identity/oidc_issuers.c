@@ -68,7 +68,8 @@ static const char *add_issuer(struct node *n, size_t place, struct oidc_settings
     return validate_settings(o);
 }
 
-/* Returns the index of the issuer with this URL in oidc-issuers-file, or 0 if there is none. */
+/* Returns the index of the issuer with this URL. Issuers from --oidc-issuers-file are numbered from
+ * 1. If none of them matches, returns 0, which stands for --oidc-issuer. */
 static uint8_t issuer_index(const struct node *n, struct span issuer)
 {
     for (uint8_t i = 1; i < OIDC_ISSUERS_MAX && n->state.identity->issuers[i]; i++)

@@ -38,7 +38,8 @@ void oidc_set_session_name(struct call *call, const struct oidc_claims *c)
 
 /* ---- back-channel logout ---- */
 
-/* Verifies that token is a logout token from the issuer, and reads its claims into c. */
+/* Verifies that `token` is a back-channel logout token signed by the OIDC issuer, and reads its
+ * claims into `c`. */
 static enum oidc_fault read_logout(struct call *call, struct span token, struct oidc_claims *c,
                                    bool *again, const char **why)
 {
@@ -123,8 +124,9 @@ void oidc_handle_backchannel_logout(struct call *call)
 
 /* ---- RP-initiated logout ---- */
 
-/* Without the login's ID token, the issuer asks the user to confirm the logout. The token is kept
- * in a cookie, limited to the logout path, so that any member can perform the redirect. */
+/* The cookie that holds the ID token from the user's login. The logout redirect passes this token
+ * to the issuer, which would otherwise ask the user to confirm. Keeping it in a cookie lets any
+ * member build the redirect. The cookie is sent only to the logout path. */
 #define HINT_COOKIE "confman_hint"
 enum { HINT_MAX = 3800 }; /* browsers drop cookies above 4,096 bytes */
 

@@ -31,9 +31,10 @@ static void append_origin(struct call *call, int64_t end_s, struct buf *ticket)
 {
     struct bearer_origin o = credential_record_for_caller(call, call->caller.said);
     struct buf bytes;
-    /* Omit the credential's expiry time from the ticket in two cases. It is redundant if the ticket
-     * expires first. And a login session's expiry keeps advancing, which would keep changing the
-     * ticket and the response's ETag. A session is instead looked up when the ticket is used. */
+    /* Leave the credential's expiry time out of the ticket if the ticket expires first anyway. Also
+     * leave it out for a login session. A session's expiry keeps advancing, which would keep
+     * changing the ticket, and with it the ETag of the response that contains the ticket. The
+     * session is looked up when the ticket is used instead. */
     if (o.kind == BEARER_ORIGIN_SESSION || o.ends_ms / 1000 > end_s)
         o.ends_ms = 0;
     buf_open(&bytes, call->arena.alloc);
@@ -43,8 +44,9 @@ static void append_origin(struct call *call, int64_t end_s, struct buf *ticket)
     buf_close(&bytes);
 }
 
-/* The ticket's expiry is rounded to whole days, so a caller gets the same ticket all day. The
- * ticket is part of a response, whose ETag would otherwise keep changing. */
+/* The ticket's expiry is rounded to whole days, so that a caller gets the same ticket all day. The
+ * ticket is part of the bulk evaluation response, so every new ticket changes that response's
+ * ETag. */
 struct span url_ticket_create_for_flag_stream(struct call *call, struct span environment)
 {
     struct node *n = call->node;
@@ -93,7 +95,9 @@ static bool origin_is_valid(struct call *call, struct span user, struct span tex
     int64_t end_ms = credential_expiry_ms(n, &t);
     if ((end_ms && end_ms <= loop_wall_ms(n->loop)) || !credential_is_trusted(n, &t.origin))
         return false;
-    /* With a revision, the stream ends like that of the login if authentication is disabled. */
+    /* Record the auth revision, as a login with a password or session token does. A stream opened
+     * with this ticket then ends when authentication is disabled, just like a stream opened with
+     * the original credential. */
     if (opening &&
         (t.origin.kind == BEARER_ORIGIN_SESSION || t.origin.kind == BEARER_ORIGIN_PASSWORD))
         call->caller.revision = auth_revision(n->machine.auth);

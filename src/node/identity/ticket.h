@@ -1,12 +1,14 @@
 /* ticket: a signed URL parameter that permits subscribing to flag changes. A browser's EventSource
- * cannot send headers, so the bulk evaluation response names a URL that carries the caller's
- * identity (OFREP ADR-0008). The ticket is "EXPIRES.USER.ORIGIN.MAC" and is valid only for the
- * events of one environment. ORIGIN, which is absent before cluster version 10, is the caller's
- * credential; revoking the credential revokes the ticket.
+ * cannot send headers, so the bulk evaluation response contains a URL that carries the caller's
+ * identity (OFREP ADR-0008).
  *
- * Any member can verify a ticket, because the signing key is root's password hash. Changing that
- * password therefore revokes all tickets, and there are no tickets while root has no password. The
- * user's read permissions are checked as usual. */
+ * A ticket has the form "EXPIRES.USER.ORIGIN.MAC", and is valid only for the events of one
+ * environment. ORIGIN identifies the credential with which the ticket was obtained, so revoking
+ * that credential revokes the ticket. ORIGIN is absent before cluster version 10.
+ *
+ * The signing key is root's password hash, so any member can verify a ticket. Changing that
+ * password revokes all tickets, and no tickets are issued while root has no password. The user's
+ * read permissions are checked as usual. */
 #pragma once
 #include <stdbool.h>
 #include "base/span.h"

@@ -35,8 +35,8 @@ bool password_has_changed_since(const struct password_revisions *a, struct span 
     return revision < (uintptr_t)map_get(&a->changed, hash_bytes(user, 0));
 }
 
-/* Users are tracked by a hash of their name. If two names collide, a password change of one user
- * also invalidates the tokens of the other, who has to log in again. */
+/* Users are tracked by a hash of their name. A collision is safe: one user's password change then
+ * also invalidates the other user's tokens, and that user only has to log in again. */
 bool password_is_unchanged_since(const struct password_revisions *a, struct span user,
                                  uint64_t revision)
 {

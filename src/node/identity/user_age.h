@@ -27,7 +27,8 @@ void password_revisions_close(struct password_revisions *a);
 void password_revisions_reset(struct password_revisions *a, uint64_t revision);
 void password_revisions_record_change(struct password_revisions *a, struct span user,
                                       uint64_t revision);
-/* True if a credential of the user that was verified at this auth revision is still valid. */
+/* True if the user has certainly not been deleted or given a new password since the auth revision
+ * `revision`. A credential that was verified at that revision is then still valid. */
 bool password_is_unchanged_since(const struct password_revisions *a, struct span user,
                                  uint64_t revision);
 /* True if the user is known to have been deleted or given a new password after the given auth

@@ -36,9 +36,10 @@ static void put_token(struct node *n, struct txn *t, struct span key,
     txn_put(t, key, &b);
 }
 
-/* Creates the service's role and user. An already admitted service keeps its role, which an
- * administrator may have edited, unless the request names additional permissions. Outside the home
- * region, the node delegates the writes to the home region. */
+/* Creates the role and user for a service that is admitted to the mesh. If the service was admitted
+ * before, its role is left alone, because an administrator may have edited it. The role is
+ * rewritten only if the request names additional permissions. If this is not the home region, the
+ * writes are forwarded there. */
 static enum err make_user(struct mesh_call *c)
 {
     const struct mesh_rest_request *a = c->ask;
@@ -155,7 +156,8 @@ static bool signed_by_kubernetes(struct mesh_call *c, const struct jwt_parts *pa
 {
     struct span files = span_text(c->node->params.mesh_kubernetes_keys);
     bool good = false;
-    /* In particular, reject HMAC, because the public key would serve as its secret. */
+    /* Accept only RS256 and ECDSA signatures. With HMAC, the public key would serve as the secret,
+     * so anyone could forge a token. */
     if (!span_is(parts->alg, "RS256") && !span_starts(parts->alg, SPAN("ES")))
         return false;
     while (files.len && !good) {

@@ -60,8 +60,8 @@ size_t mesh_count_healthy_instances(struct node *n, struct mesh_name name, struc
     return count_in(other ? other->catalog : here, name, tag, true);
 }
 
-/* Mesh configs apply to all regions, so the service that a config names may be registered in any of
- * them. */
+/* Searches the catalogs of all regions, because a mesh config applies everywhere and may name a
+ * service that runs only in another region. */
 bool mesh_is_service_registered(struct node *n, const struct mesh_name *name, struct span tag)
 {
     const struct catalog_regions *others = registry_remote_catalogs(n);
@@ -128,7 +128,8 @@ static void hosts_changed(void *context)
     mesh_schedule_xds_push(n);
 }
 
-/* Detects a change in the regions' order of distance, which happens without a write. */
+/* Invalidates all xDS resources if the order of the other regions by distance has changed. This has
+ * to be polled, because the order changes without a write to the store. */
 static void follow_regions(struct node *n)
 {
     struct mesh *m = n->state.mesh;
@@ -185,9 +186,9 @@ static bool begin(struct node *n)
     return true;
 }
 
-/* Reloads the CA when the cluster version changes. A cluster restored from an etcd-format backup
- * starts at the lowest cluster version, so its CA keys become usable only once the version
- * rises. */
+/* Reloads the mesh CA when the cluster version changes, because the stored CA is ignored below
+ * MESH_LEVEL. This matters after a restore from an etcd-format backup, which contains the CA but
+ * starts at the lowest cluster version. */
 static bool on_iteration(struct node *n)
 {
     if (n->state.mesh->level != n->machine.level)

@@ -14,7 +14,8 @@ struct subsystem;
 extern const struct subsystem mesh_subsystem;
 void mesh_handle_rest(struct call *call); /* /v1/mesh */
 
-/* Decrypts the private keys of the CA in a backup. */
+/* Used to verify a backup: tests whether the mesh CA's private keys can be decrypted, and counts
+ * the results in `tally`. */
 void mesh_verify_ca_keys(struct node *n, struct secrets_tally *tally);
 /* True if this node can decrypt the private keys in a value of KEYS_MESH_ROOT. */
 bool mesh_can_decrypt_ca(struct node *n, struct span record);

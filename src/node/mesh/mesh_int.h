@@ -17,7 +17,9 @@
 #include "node/call/pipeline.h"
 
 enum {
-    MESH_LEVEL = 8,         /* cluster version from which only administrators can write CA keys */
+    /* Minimum cluster version for the mesh CA. From this version on, only administrators can write
+     * the CA's records in the store. */
+    MESH_LEVEL = 8,
     MESH_REGIONS_LEVEL = 9, /* cluster version from which each region has its own issuing CA */
     MESH_UPKEEP_MS = 3000,
     /* Maximum number of instances that the status lists as delaying a CA rotation. */
@@ -100,7 +102,8 @@ struct mesh_call {
     struct jsonw w; /* writes fields of the response object */
     const char *detail;
     bool waits; /* set by a handler that has no response yet */
-    /* True if a write is in flight, after whose success the prepared response is sent. */
+    /* True while the request's final write is in flight. The prepared response is sent when that
+     * write succeeds. */
     bool committing;
     unsigned stage;
     struct span serial; /* serial number of the issued certificate */
@@ -127,8 +130,8 @@ enum err mesh_decrypt_key(struct node *n, struct span certificate, struct span s
  * root_key does not match the root. */
 enum err mesh_create_issuer(struct node *n, struct span domain, struct span region,
                             struct span root_key, struct arena *arena, struct authority_signer *s);
-bool mesh_has_lagging_sidecars(
-    struct node *n); /* true if a sidecar in this region delays the rotation */
+/* True if a CA rotation still has to wait for a sidecar in this region. */
+bool mesh_has_lagging_sidecars(struct node *n);
 enum err mesh_create_ca(struct mesh_call *c);
 enum err mesh_rotate_ca(struct mesh_call *c); /* also handles MESH_RENEW */
 enum err mesh_revoke_certificate(struct mesh_call *c);
@@ -145,7 +148,8 @@ enum err mesh_revoke_or_renew_in_region(struct mesh_call *c);
 
 void mesh_denylist_add(struct node *n, struct span serial, struct txn *t);
 bool mesh_denylist_has(struct node *n, struct span serial);
-/* Adds the serials that `authority` lacks, and returns their number. Also deletes expired keys. */
+/* Adds the revoked serial numbers stored under KEYS_MESH_REVOKED to the revocation list of
+ * `authority`, and returns how many were new. Also deletes expired entries from the store. */
 size_t mesh_denylist_adopt(struct node *n, struct authority *authority);
 
 /* ---- issue.c ---- */

@@ -78,7 +78,8 @@ void mesh_load_regional_issuers(struct node *n)
 struct region_update {
     struct node *node;
     struct arena *arena; /* zeroed when freed, because it holds private keys */
-    /* A copy of all regions' records; the first is this region's, which is modified. */
+    /* A working copy of all regions' CA records. The update modifies only the first, which is this
+     * region's. */
     struct authority_regions all;
     struct txn txn;
 };
@@ -94,9 +95,9 @@ static struct authority_region *update_begin(struct region_update *u, struct nod
     return u->all.items;
 }
 
-/* Creates the issuing (intermediate) certificates that this region lacks. The CA record that all
- * regions share lists the current issuers, and the region needs its own counterpart of each. They
- * are signed with `root_key`, or with the stored root keys if `root_key` is empty. */
+/* Creates the intermediate CA certificates (issuers) that this region lacks. The region needs one
+ * of its own for each issuer in the CA record that all regions share. The new certificates are
+ * signed with `root_key`, or with the stored root keys if `root_key` is empty. */
 static enum err make_issuers(struct region_update *u, struct span root_key, size_t *made)
 {
     const struct authority *a = &u->node->state.mesh->authority;

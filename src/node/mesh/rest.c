@@ -110,10 +110,13 @@ static const struct call_ops ops = {
     .run = run, .committed = committed, .refused = refused, .gone = on_call_gone
 };
 
-/* Two requests need no login: fetching the root certificates, and requesting a certificate, which
- * is authorized by a token or the old certificate. Neither is rate limited, because sidecars need
- * both to stay in the mesh. For the same reason a renewal needs no quorum. While there is one, it
- * waits for a read index, or a lagging member would replace a revoked certificate. */
+/* Handles a request below /v1/mesh. Two requests need no login: fetching the root certificates, and
+ * requesting a certificate, which is authorized by a join token, a Kubernetes token or the old
+ * certificate. Sidecars need both requests to stay in the mesh, so neither is rate limited, and a
+ * renewal also works without a quorum.
+ *
+ * If there is a quorum, a renewal waits for a read index, so that a lagging member does not renew a
+ * certificate that has been revoked. */
 void mesh_handle_rest(struct call *call)
 {
     struct mesh_call *c = ARENA_NEW(&call->arena, struct mesh_call);

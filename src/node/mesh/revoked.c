@@ -1,6 +1,8 @@
-/* With regions, each revoked certificate also gets a key of its own, confman/mesh/revoked/SERIAL.
- * The CA's record is one value, so it loses serials when it loses a conflict or is restored from
- * one. These keys survive that, and the home region adds their serials to the record again. */
+/* Keeps certificate revocations from getting lost between regions. The CA's record holds all
+ * revoked serial numbers in one value. Some can disappear when a conflicting write from another
+ * region replaces that value, or when the losing value of a conflict is restored. So each
+ * revocation is also stored in its own key, confman/mesh/revoked/SERIAL. The home region copies
+ * missing serial numbers from these keys back into the record. */
 #include "base/format.h"
 #include "base/number.h"
 #include "node/mesh/mesh_int.h"
@@ -42,7 +44,8 @@ static bool adopt_key(void *context, struct span key, const struct kv_version *v
     struct span serial = span_from(key, keys_prefix(KEYS_MESH_REVOKED).len);
     if (ca_is_revoked(a->authority, serial))
         return true;
-    /* The clock may be wrong, so it counts only if the CA's list is full. */
+    /* Keep a revocation even if it appears to have expired, because the clock may be wrong. Drop an
+     * expired one only if the CA's revocation list is full. */
     if (number_read(kv_value(v), &until_ms) &&
         (until_ms / 1000 > now_s || a->authority->n_revoked < AUTHORITY_REVOKED_MAX)) {
         a->added += ca_revoke_serial(a->authority, serial, now_s, true);
@@ -58,6 +61,8 @@ size_t mesh_denylist_adopt(struct node *n, struct authority *authority)
     struct adoption a = { n, authority, { .arena = &n->turn }, 0 };
     kv_scan(n->machine.kv, keys_prefix(KEYS_MESH_REVOKED), 0, adopt_key, &a);
     if (a.expired.n_ops)
-        (void)!replica_propose_txn(n, &a.expired); /* the next call tries again */
+        /* If the proposal fails, the deletions are proposed again the next time this function
+         * runs. */
+        (void)!replica_propose_txn(n, &a.expired);
     return a.added;
 }

@@ -62,9 +62,9 @@ static enum xds_host find_host(void *node, struct span name, struct catalog_addr
     return status == RESOLVER_PENDING ? XDS_HOST_PENDING : XDS_HOST_UNKNOWN;
 }
 
-/* Ends all xDS streams if this region lacks its copy of the configs, and returns true if it did.
- * Otherwise every proxy would be sent the default rule, which admits all callers. A proxy whose
- * stream ends keeps its last configuration. */
+/* Ends all xDS streams if this region's copy of the configs is incomplete, and returns true in that
+ * case. Without the mesh configs, proxies would be sent the default rule, which admits all callers.
+ * Ending the streams is safe, because a proxy then keeps its last configuration. */
 static bool end_streams_without_configs(struct node *n)
 {
     enum err e = region_check_configs_complete(n->machine.region);

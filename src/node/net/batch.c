@@ -23,8 +23,8 @@ struct batch *batch_get_or_create(struct batches *b)
 
 void batch_post(struct batches *b, struct mailbox *to)
 {
-    /* The batch exists already. It is fetched through batch_get_or_create because that also updates
-     * whether the batch zeroes its memory when freed. */
+    /* batch_get_or_create returns b->open here. It is called for its side effect: it refreshes the
+     * setting that makes the batch wipe its memory when freed. */
     if (b->open)
         mailbox_post(to, &batch_get_or_create(b)->letter);
     b->open = NULL;

@@ -42,9 +42,10 @@ static void close_stream(struct net_thread *t, struct net_stream *s)
     t->net->options.events->closed(s);
 }
 
-/* If the completed response is small, queues the stream to be closed on the core thread without
- * waiting for the network thread. The network thread applies the same size limit, and sends no
- * EVENT_CLOSED for such a stream. */
+/* Called when a stream's response is complete. If the response is at most
+ * NET_EARLY_CLOSE_BYTES_MAX, the core thread closes its side of the stream in this loop iteration,
+ * without waiting for EVENT_CLOSED. The network thread tests the same limit, and does not send that
+ * event for such a stream. */
 void net_thread_finish_stream(struct net_stream *s)
 {
     struct net_thread *t = s->conn->thread;
@@ -281,8 +282,8 @@ void net_thread_start(struct net_thread *t, struct net *net, int handshakers)
 
 void net_thread_abort_all_conns(struct net_thread *t)
 {
-    batch_add_record(batch_get_or_create(&t->batches),
-                     ORDER_END); /* the thread skips all later commands */
+    /* The network thread ignores all commands after ORDER_END. */
+    batch_add_record(batch_get_or_create(&t->batches), ORDER_END);
     while (t->conns)
         on_gone(t, t->conns);
 }

@@ -31,7 +31,8 @@ static void handshake_done(struct job *job)
     } else {
         tls_close(h->tls);
     }
-    /* The plaintext may hold a request that arrived with the handshake. */
+    /* Wipe the decrypted bytes, because a request with a secret may have arrived together with the
+     * handshake. */
     mem_wipe(h->clear.data, h->clear.len);
     buf_close(&h->in);
     buf_close(&h->clear);

@@ -234,10 +234,11 @@ void io_thread_report_sent_bytes(struct net_conn *c)
         if (taken == s->local.written || s->local.finished)
             unlist(s);
     }
-    /* Report to the core thread how much output has been sent. `c->written` is 0 on connections
-     * that carry only HTTP/2 streams or complete HTTP/1.1 responses. For those, the core thread
-     * only needs to know whether the output buffer is full, so a backlog below OUTPUT_BYTES is
-     * reported as none. */
+    /* Report to the core thread how much of the connection's output has been sent.
+     *
+     * `c->written` does not count HTTP/2 streams or complete HTTP/1.1 responses, so it stays 0 if
+     * the connection carries only those. The core thread then only needs to know whether the output
+     * buffer is full. So in that case, fewer than OUTPUT_BYTES unsent bytes are treated as zero. */
     size_t queued = net_conn_unsent_bytes(c);
     int64_t taken = c->written - (int64_t)(c->written || queued >= OUTPUT_BYTES ? queued : 0);
     if (taken != c->taken)

@@ -21,7 +21,8 @@ struct lingering {
 
 void socket_close(struct net_loop *on, int fd)
 {
-    /* Update the counter before closing, because the peer may reconnect immediately. */
+    /* Count the socket as closed before closing it. A peer may reconnect immediately, and its old
+     * socket must not count against the connection limit then. */
     net_counter_add(on, NET_CLOSED, 1);
     tcp_close(fd);
 }

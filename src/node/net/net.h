@@ -30,8 +30,8 @@ struct net_conn {
     bool websocket;
     bool dropped, awaits_drain;
     struct transport *transport; /* set if this thread owns the socket */
-    /* Set if a network thread owns the socket. If this and `transport` are both NULL, there is no
-     * socket. */
+    /* The network thread that owns the socket, or NULL. If `transport` is NULL too, the connection
+     * has no socket. */
     struct net_thread *thread;
     struct io_thread_conn *far; /* the network thread's handle for the connection */
     struct map streams;         /* the HTTP/2 streams by id; only with a network thread */
@@ -102,8 +102,8 @@ struct net_events {
 
     struct net_stream *(*stream)(struct net_conn *c); /* allocates a zeroed stream */
     void (*head)(struct net_stream *s, const struct net_head *head);
-    /* Delivers a complete, pre-parsed HTTP/2 request instead of the `head`, `data` and `end`
-     * callbacks. */
+    /* Delivers a complete HTTP/2 request that a network thread has already parsed. The `head`,
+     * `data` and `end` callbacks are not called for such a request. */
     void (*whole)(struct net_stream *s, struct net_preparsed *preparsed);
     void (*data)(struct net_stream *s, struct span data); /* body bytes of a non-gRPC request */
     /* Delivers a gRPC message. decoded is the result of etcd_decode if a network thread has run it,

@@ -20,7 +20,8 @@ enum {
     HANDSHAKE_THREADS_MAX = 8,
 };
 
-/* The thread that runs the event loop writes these counters, and the core thread reads them. */
+/* Network statistics. Each thread that serves sockets updates its own counters, and the core thread
+ * reads them. */
 enum net_counter {
     NET_RECEIVED_BYTES,
     NET_SENT_BYTES,
@@ -78,10 +79,10 @@ struct transport {
     bool maybe_plain; /* no input yet, and the listener accepts TLS and plaintext */
     bool busy;        /* HTTP/1.1: a request is being served */
     bool heard_all;   /* HTTP/1.1: the peer has half-closed and awaits its responses */
-    bool said_all;    /* we closed the connection, not the peer */
+    bool said_all;    /* true if the server, not the peer, started the close */
     bool secured, said_goodbye;
     bool secret; /* carried a secret, so its output buffers are wiped */
-    bool large;  /* has more output than one iteration sends */
+    bool large;  /* true if the output is too large to send in one loop iteration */
     bool pinged; /* HTTP/2, WebSocket: a ping is unanswered */
     /* Data was written that the peer's TCP stack may not have acknowledged yet. While this is set,
      * the socket is checked for an unreachable peer. */

@@ -41,7 +41,9 @@ enum event_kind {
     EVENT_BROKEN,
     EVENT_END,
     EVENT_CLOSED,
-    EVENT_TAKEN, /* the record's `number` is how many written bytes have been sent */
+    /* Reports send progress. The record's `number` is how many of the bytes counted in the
+     * connection's `written` have been sent. */
+    EVENT_TAKEN,
     EVENT_STREAM_TAKEN,
     EVENT_RECALLED, /* acknowledges ORDER_RECALL; has no connection */
 };
@@ -67,8 +69,8 @@ enum order_kind {
     ORDER_RESPOND,
     ORDER_WRITE, /* the record's `number` is the data's offset in the batch's buffer */
     ORDER_WRITE_DEFERRED,
-    /* If the record's second_flag is set, headers are sent first; if its flag is set, gRPC status
-     * OK follows. */
+    /* Encodes and sends a gRPC message. If the record's `second_flag` is set, the response headers
+     * are sent first. If its `flag` is set, the gRPC status OK is sent afterwards. */
     ORDER_MESSAGE_DEFERRED,
     ORDER_RESET,
     ORDER_GRPC_RESPOND,
@@ -125,8 +127,8 @@ struct batches {
     struct batch *open; /* being filled; NULL if there is nothing to send */
     struct batch *spares;
     int n_spares;
-    /* Each batch has its own allocator, which copies from this one the setting to zero freed
-     * memory. */
+    /* If this allocator wipes freed memory, so do the batches' own allocators. Nothing is allocated
+     * from it. */
     const struct alloc *like;
 };
 
@@ -207,8 +209,8 @@ struct net {
     struct net_thread *threads;
     int n_threads;
     int64_t adopted;
-    /* `room` is set when a network thread reports that it has sent output. `sent` is the value that
-     * `room` had at the last net_flush. */
+    /* `room` is set when a network thread reports that it has sent output, which frees buffer
+     * space. net_flush saves its value in `sent`. */
     bool room, sent;
     bool ended;
     size_t threads_used, preparsed_bytes;

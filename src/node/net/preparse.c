@@ -63,7 +63,8 @@ struct net_preparsed *preparse_request(struct preparsed_list *spares, const stru
         return NULL;
     struct net_preparsed *p = spares->n ? preparsed_list_pop(spares) : preparsed_new();
     p->heap.wipes = wipes;
-    /* http_request_copy requires this counter, but memory use is taken from p->heap below. */
+    /* http_request_copy needs a byte counter. Its value is ignored, because p->heap.used gives the
+     * request's memory use. */
     size_t copied = 0;
     p->http = copy ? http_request_copy(r, &p->arena, &copied) : *r;
     p->err = rest_parse_request(&p->http, &p->arena, p->rest, &p->detail);

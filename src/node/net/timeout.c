@@ -68,7 +68,9 @@ static void check_timeouts(struct transport *t, int64_t now)
     const struct params *p = t->on->options->params;
     int64_t age = now - t->since_ms;
     if (is_unreachable(t) || (t->closing && age > p->idle_timeout_ms))
-        drop(t); /* a closing peer did not read its last bytes in time */
+        /* The peer is unreachable, or the connection is closing and the peer has not read the
+         * remaining output in time. */
+        drop(t);
     else if (t->closing)
         return;
     else if (t->protocol == PROTOCOL_NEW && age > p->head_timeout_ms)

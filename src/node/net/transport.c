@@ -254,7 +254,8 @@ static void make_output(struct transport *t, size_t most)
         release_buffer(t, &t->plain);
 }
 
-/* Compacts the buffer only when most of it has been sent, so that the remainder is rarely moved. */
+/* Marks `done` more bytes of the output buffer as sent. Sent bytes are removed only once they make
+ * up more than half of the buffer, so that the unsent bytes are rarely moved. */
 static void drop_sent(struct transport *t, size_t done)
 {
     t->out_sent += done;
@@ -382,8 +383,10 @@ static void wipe_shared(struct net_loop *l)
     mem_wipe(l->output_spare.data, l->output_spare.cap);
 }
 
-/* Serves up to SMALL_SENDS_MAX connections with little output. Connections with more output, and
- * closing ones, run round-robin within the time budget. Those left over go first next time. */
+/* Sends the output of the queued connections. Those with little output are limited by number
+ * (SMALL_SENDS_MAX). Those with much output, and those being closed, take turns until the time
+ * budget SEND_US is used up. Connections that were not served go first in the next loop
+ * iteration. */
 bool transports_flush(struct net_loop *l)
 {
     struct transport *late = NULL, **late_end = &late;

@@ -21,7 +21,8 @@ TEST(transports_flush_spreads_many_connections_over_iterations)
         transport_mark_dirty(&transports[i]);
     }
     EXPECT(transports_flush(&l) && flushes > 0 && flushes < CONNECTIONS);
-    transport_mark_dirty(&transports[0]); /* queues behind those that still wait */
+    /* A connection that is marked again must queue behind those that have not been flushed yet. */
+    transport_mark_dirty(&transports[0]);
     while (transports_flush(&l))
         continue;
     EXPECT(flushes == CONNECTIONS + 1 && flushes_in_order == flushes);

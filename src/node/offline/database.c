@@ -27,7 +27,8 @@ static bool magic_at(struct file *f, uint64_t at)
     return span_u32(&rest, &magic) && magic == MAGIC;
 }
 
-/* Checks both meta pages, because either may be torn. */
+/* Looks for bbolt's magic number in both of the file's meta pages, because a crash may have damaged
+ * either one. */
 bool database_is_etcd(const char *path)
 {
     uint64_t size = 0;

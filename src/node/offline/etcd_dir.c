@@ -33,7 +33,8 @@ static int by_name(const void *a, const void *b)
     return strcmp(*(const char *const *)a, *(const char *const *)b);
 }
 
-/* `json` is etcd's membership.Member. Only a member's first peer URL is used. */
+/* Appends a member to r->out->members as NAME=URL, using its first peer URL. `json` is the JSON
+ * form of etcd's membership.Member. */
 static void add_member(void *context, uint64_t id, struct span json)
 {
     struct reader *r = context;
@@ -131,7 +132,8 @@ static bool has_no_effect(const struct reader *r, size_t at, struct arena *arena
                                           : exists || is_revoked_later(r, at, q.lease.id, arena);
 }
 
-/* Returns the index of the first change that the database lacks, or 0. */
+/* Returns the index of the first entry in etcd's write-ahead log whose change is missing from the
+ * database, or 0 if there is none. */
 static uint64_t find_missing_change(struct reader *r, bool drop_uncommitted)
 {
     struct arena scratch;

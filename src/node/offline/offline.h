@@ -1,5 +1,5 @@
-/* offline: tools for data directories and backups that need no running node, etcd's flags, and the
- * export of a checkpoint as an etcd database. */
+/* offline: code that needs no running server. It has the tools for data directories and backups,
+ * handles etcd's command-line flags, and exports a checkpoint as an etcd database. */
 #pragma once
 #include "node/offline/database.h"
 #include "node/offline/etcdflag.h"
@@ -12,7 +12,7 @@
  * that could affect the production cluster, and adds a warning for it. The function is
  * idempotent. */
 void test_copy_isolate_from_production(struct params *p);
-/* Like test_copy_isolate_from_production, but for a member that has just joined a cluster, so it
- * keeps the peer addresses with which it joined. Returns false, and changes nothing, if that
- * cluster is not a test copy or --settings-for-copy is set. */
+/* Like test_copy_isolate_from_production, but keeps the peer addresses, because this member has
+ * just used them to join a cluster. Returns false, and changes nothing, if that cluster is not a
+ * test copy or --settings-for-copy is set. */
 bool test_copy_isolate_joined_member(struct params *p);

@@ -67,8 +67,9 @@ static void print_numbers(struct jsonw *w, const struct machine *m,
     }
 }
 
-/* The status includes a hash for comparing backups: the digest of all applied commands, or for
- * etcd's format the value of `etcdctl endpoint hashkv`. */
+/* Prints the status of a backup. It includes a hash for comparing backups. In confman's format that
+ * is the digest of all applied commands, and in etcd's format the value of `etcdctl endpoint
+ * hashkv`. */
 static void print_status(const struct machine *m, const struct snapshot_info *info, bool json)
 {
     struct buf out, members;
@@ -175,8 +176,8 @@ enum err snapshot_parse_options(int *argc, char **argv, struct restore_options *
     return wrong ? ERR_BAD_REQUEST : ERR_OK;
 }
 
-/* Applies our advertised peer URL. Without initial-cluster it defines a cluster of one; otherwise
- * it must match our entry there. */
+/* Handles --initial-advertise-peer-urls. If --initial-cluster is not set, the first URL defines a
+ * cluster of one member. Otherwise that URL must match this member's entry in --initial-cluster. */
 static enum err apply_advertised_url(struct params *p, const char *urls, char *why)
 {
     char own[PARAM_TEXT_MAX + 2], all[PARAM_TEXT_MAX + 2];

@@ -1,9 +1,9 @@
 /* Implements etcd's two ways to recover a cluster: --force-new-cluster, and starting in a directory
  * that `etcdutl snapshot restore` has made.
  *
- * Unlike etcd, a forced cluster gets a new id. With the old one, a majority of the old members
- * could come back, elect a leader and overwrite this member's log. Sinks and other regions also
- * notice by the id that revisions may have been lost. */
+ * Unlike in etcd, --force-new-cluster gives the cluster a new id. With the old id, a majority of
+ * the old members could come back, elect a leader and overwrite this member's log. The new id also
+ * tells sinks and other regions that revisions may have been lost. */
 #include "node/offline/takeover.h"
 #include <stdio.h>
 #include <string.h>
@@ -40,8 +40,9 @@ static enum err refuse(struct takeover *t, const char *what)
 }
 
 /* Writes a data directory for a single-member cluster. The directory's random ID (its incarnation)
- * is recorded in the membership right away. The server then skips its first-start checks against
- * --initial-cluster and --join, which still describe the old cluster. */
+ * is recorded in the membership right away, so that the server does not treat its next start as the
+ * first. A first start checks --initial-cluster and --join, which still describe the old
+ * cluster. */
 static enum err write_sole_member(struct takeover *t, uint64_t cluster, uint64_t member,
                                   struct span peer_url)
 {

@@ -26,7 +26,8 @@ static bool is_text(const struct yaml_item *item)
     return item->kind == YAML_ITEM_SCALAR && strlen(text_of(item)) == item->value.text.len;
 }
 
-/* An empty value is null in YAML, but for a text parameter it means the empty text. */
+/* True if the YAML scalar is null. An empty value counts as null, except for a text parameter,
+ * where it is the empty string. */
 static bool is_null(const struct yaml_item *scalar, enum param_type type)
 {
     const char *text = text_of(scalar);
@@ -193,9 +194,9 @@ static enum err read_text(struct params *p, const char *path, struct span text, 
     return e == ERR_OK ? read_mapping(&f, &root) : e;
 }
 
-/* Parses the file as YAML first, and as JSON with comments only if that fails. YAML can read a JSON
- * comment as part of an unquoted value, and such a file must keep the meaning that it had in
- * earlier releases. */
+/* Parses the file as YAML first, and as JSON with comments only if that fails. The order keeps the
+ * behavior of earlier releases for a file that is valid as both, where YAML reads a JSON comment as
+ * part of an unquoted value. */
 static enum err read_yaml_or_json(struct params *p, const char *path, struct span text,
                                   struct arena *arena, char *why)
 {

@@ -22,7 +22,8 @@ extern const struct param param_table[PARAM_COUNT];
 
 /* ---- param.c ---- */
 
-/* Returns NULL for an unknown name, and writes the error with the closest known name to `why`. */
+/* Looks up a parameter by name. If it is unknown, returns NULL and writes an error to `why` that
+ * suggests the closest known name. */
 const struct param *param_find(const char *name, size_t len, const char *where, char *why);
 enum { PARAM_VARIABLE_MAX = 64 };
 void param_variable_name(const struct param *row, char out[PARAM_VARIABLE_MAX]);
@@ -38,7 +39,8 @@ bool param_is_list(const struct param *row);
 enum err param_set_value(struct params *p, const struct param *row, const char *value,
                          const char *where, char *why) MUST_CHECK;
 void param_set_default(struct params *p, const struct param *row);
-/* Applies a word that means "not set", such as YAML's null. */
+/* Resets a parameter to its default, because its value `word` means "not set", as YAML's null does.
+ * See keep_literal_path for an exception. */
 void param_unset(struct params *p, const struct param *row, const char *word, const char *where);
 
 /* ---- param_file.c ---- */

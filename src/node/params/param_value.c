@@ -1,4 +1,5 @@
-/* Parses the value of one parameter. The row's unit decides which forms are accepted. */
+/* Parses the value of one parameter. The parameter's unit in param.def decides which forms are
+ * accepted. */
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -33,7 +34,8 @@ static bool is_path(const struct param *row)
 
 /* ---- numbers and booleans ---- */
 
-/* Returns the row's unit in nanoseconds, or 0 if it is not a duration. */
+/* Returns the length of the parameter's time unit in nanoseconds, or 0 if the parameter is not a
+ * duration. */
 static int64_t duration_unit(const struct param *row)
 {
     static const struct {
@@ -135,8 +137,9 @@ static bool lists_addresses_or_outputs(const struct param *row)
            strcmp(row->name, "log-outputs") == 0;
 }
 
-/* Earlier releases took "null", "none" and "~/x" as relative paths. If such a path exists, it holds
- * this member's files, so it stays in use. */
+/* Takes `value` literally, with a warning, if a file or directory of that name exists. Returns true
+ * in that case. Earlier releases treated "null", "none" and "~/x" as relative paths, so this
+ * member's files may be stored there. */
 static bool keep_literal_path(struct params *p, const struct param *row, const char *value,
                               const char *where)
 {

@@ -1,5 +1,5 @@
-/* The providers subsystem: authorizes references to external values, and resolves those to
- * environment variables. */
+/* The providers subsystem. It authorizes references to external values, and resolves the references
+ * that name environment variables. */
 #include <stdlib.h>
 #include "base/format.h"
 #include "core/keys/keys.h"
@@ -51,7 +51,9 @@ static enum err resolve_variable(struct node *n, struct span name, struct span *
     return ERR_OK;
 }
 
-/* If `suspends` is set, a call that must wait for Vault is suspended. */
+/* Authorizes the caller, and reads the environment variable or external Vault secret that `s`
+ * names. If `suspends` is set and Vault must be queried, the call is suspended until Vault
+ * responds. */
 static enum err read_value(struct call *call, struct referenced_secret *s, bool suspends)
 {
     struct node *n = call->node;

@@ -14,8 +14,8 @@ bool provider_is_configured(const struct node *n, struct span name);
  * discards its response, and the request runs again when Vault has answered. */
 enum err provider_resolve_reference(struct call *call, struct span name, struct span path,
                                     struct span *data, const char **why) MUST_CHECK;
+struct referenced_secret;
 /* Like provider_resolve_reference, but never suspends the call and writes no audit record. See
  * struct referenced_secret. */
-struct referenced_secret;
 enum err provider_read_secret_nonblocking(struct call *call,
                                           struct referenced_secret *s) MUST_CHECK;

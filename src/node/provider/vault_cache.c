@@ -32,7 +32,8 @@ struct entry {
 struct cache_waiter {
     struct work work;
     struct call *call;
-    const struct entry *entry; /* NULL once the wait is over */
+    /* The cache entry that the call waits for; NULL once the wait is over. */
+    const struct entry *entry;
     size_t place;
 };
 
@@ -43,7 +44,8 @@ struct providers {
     VEC(struct entry *) entries; /* sorted by path */
     VEC(struct cache_waiter *) waiters;
     struct vault_request *token_request;
-    /* Time of the next token renewal, and a value that changes when the token file does. */
+    /* token_ms: when to renew our Vault token. token_stamp: the token file's change stamp, used to
+     * detect a new token. */
     int64_t token_ms, token_stamp;
 };
 

@@ -47,8 +47,8 @@ static const char *send_request(struct vault_request *r, struct buf *answer)
     return good && (r->body || r->answer.data.len) ? NULL : "its answer is not a secret";
 }
 
-/* Sends the request, unless it was queued for so long behind requests to an unresponsive Vault that
- * its callers have given up. */
+/* Sends the request to Vault, unless its callers have already timed out. That happens when it was
+ * queued behind requests that Vault did not answer. */
 static void request_run(struct job *job)
 {
     struct vault_request *r = (struct vault_request *)job;

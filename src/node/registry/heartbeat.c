@@ -1,5 +1,6 @@
-/* The clock of TTL checks, and the heartbeats that this member receives from clients. Heartbeats
- * are not in the log, so each member forwards them to all others; node/health expires checks. */
+/* Keeps the clock for TTL checks, and records the heartbeats that clients send to this member.
+ * Heartbeats are not in the Raft log, so each member forwards them to all others. node/health
+ * expires the checks. */
 #include "node/registry/registry_int.h"
 
 enum {

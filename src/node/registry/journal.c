@@ -1,7 +1,8 @@
-/* The file of provisional writes: docs/internals/formats/disk.md.
+/* The journal file of provisional writes. For its format, see docs/internals/formats/disk.md.
  *
  * New entries are appended in batches that end at a block boundary, so a torn write cannot damage
- * an acknowledged one. After a merge the file is replaced by what remains, or removed. */
+ * an acknowledged batch. After a merge, the file is rewritten with the unmerged entries, or removed
+ * if there are none. */
 #include <stdio.h>
 #include "base/crc.h"
 #include "io/file/file.h"

@@ -1,10 +1,10 @@
-/* Keeps the registry available without a quorum: exchanges provisional writes with reachable
- * members and tracks health by this member's own probes. */
+/* Keeps the registry available without a quorum. It exchanges provisional writes with the reachable
+ * members, and uses this member's own probes to track the health of instances. */
 #include "node/registry/partition.h"
 
 enum {
     COPY_BYTES = 128 << 10, /* entry bytes in one frame */
-    QUEUE_BYTES = 1 << 20,  /* nothing more is sent to a member with this backlog */
+    QUEUE_BYTES = 1 << 20,  /* send nothing more to a member that has this many bytes queued */
     /* The counts of good and bad health results (`good` and `bad` in struct partition) are halved
      * at this interval, so that old results fade. */
     HALF_LIFE_S = 10,
@@ -142,22 +142,22 @@ static void receive_entries(struct node *n, struct partition_peer *p, const stru
     p->copied = j->last;
 }
 
-/* True if a peer's reports of write ages may have been held up by a network partition. TCP delivers
+/* True if a peer's reports of write ages may have been delayed by a network partition. TCP delivers
  * buffered frames when the partition heals, and a late "accepted 1 s ago" would make an old write
  * look newer than our provisional writes.
  *
- * `round_trip_ms` is when we sent a request that the peer has answered. If that was after the
- * partition, all delayed frames have already arrived. */
+ * `round_trip_ms` is a point in time: when we sent the last request that the peer has answered. If
+ * that was after the partition, all delayed frames have already arrived. */
 static bool may_be_delayed(struct node *n, int64_t round_trip_ms)
 {
     return !registry_has_no_provisional_writes(n) &&
            (round_trip_ms <= state(n)->no_leader_ms || round_trip_ms <= state(n)->no_quorum_ms);
 }
 
-/* True if the frame must be dropped. This concerns only reports of how long ago a peer accepted a
- * write, which the peer sent unasked and which a partition may have delayed. A delayed report makes
- * the write look too new. It is dropped only if merge.c will get the age anyway: its request
- * includes that write, or is yet to be built. */
+/* True if the frame is an unsolicited age report that must be dropped. Such a report says how long
+ * ago the peer accepted a write. If a partition has delayed the report, it makes the write look too
+ * new. It is dropped only if merge.c will learn the age anyway, because its age query includes that
+ * write or has not been built yet. */
 static bool has_delayed_ages(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     if (f->type != PEER_ARRIVALS || f->arrivals.asked_ms)
@@ -214,12 +214,12 @@ static bool lacks_a_member(struct node *n)
     return false;
 }
 
-/* Records when a client reported a check's status. Other members ask for this time to order the
+/* Records when a client reported a check's status. Other members query this time to order the
  * report against their provisional writes.
  *
- * If some member is unreachable, the time of a failing status is also broadcast at once, because
- * this member may stop before it is asked. This is not done for a passing status: if the frame were
- * delayed, "passing" could win over a later failure. */
+ * If some member is unreachable and the status is failing, the time is also broadcast at once,
+ * because this member may stop before it is queried. A passing status is not broadcast. A delayed
+ * frame would make it look newer than it is, so it could win over a later failure. */
 void registry_record_check_update_time(struct node *n, const struct catalog_write *w,
                                        const struct catalog_key_parts *at, int64_t accepted_ms)
 {
@@ -275,7 +275,9 @@ bool registry_on_probe_result(struct node *n, const struct catalog_instance *i,
 
 /* ---- time ---- */
 
-/* Runs only while there are provisional entries or there is no leader. */
+/* The periodic work for provisional writes. With a leader it merges them, and without one it
+ * requests the other members' entries. The timer runs only while there are provisional entries or
+ * there is no leader. */
 static void tick(void *context)
 {
     struct node *n = context;

@@ -9,7 +9,7 @@ enum {
     /* How long a write waits for a quorum before it is accepted provisionally. */
     PARTITION_WAIT_MS = 1000,
     PARTITION_TICK_MS = 200,
-    /* A peer's reply that takes longer than this is ignored and requested again. */
+    /* A peer's reply that takes longer than this is ignored, and the request is sent again. */
     PARTITION_REPLY_MS = 1000,
 };
 
@@ -26,8 +26,8 @@ struct registry_journal {
     struct node *node;
     struct worker *worker; /* NULL after shutdown */
     struct journal_wait *waits;
-    /* The values of the provisional_stats counters that the journal file will match after the
-     * running write job. */
+    /* Copies of the provisional_stats counters with these names. They identify the state that the
+     * journal file holds once the running write job has finished. */
     uint64_t newest, merges;
     uint64_t size; /* file size; 0 makes the next job replace the file */
     struct buf batch;
@@ -50,8 +50,8 @@ struct merging {
     struct node *node;
     enum { MERGE_IDLE, MERGE_AWAITS_INDEX, MERGE_AWAITS_AGES } phase;
     struct buf question;
-    /* When this member asked its peers for the ages of the writes that conflict with its
-     * provisional writes. */
+    /* When this member sent its query to the other members. The query asks for the age of each
+     * write that conflicts with one of this member's provisional writes. */
     int64_t since_ms;
     uint64_t applied; /* this member's applied index when it asked its peers */
     size_t proposals; /* proposals in flight */
@@ -67,8 +67,8 @@ struct partition_peer {
     /* Our position in the peer's journal of provisional writes: the random ID of the peer's
      * process, and the number of the last entry that we copied. */
     uint64_t process, copied;
-    /* When we sent the latest request that this peer has answered. These requests ask how long ago
-     * the peer accepted certain writes (merge.c). */
+    /* The send time of our newest age query that this peer has answered. An age query asks how long
+     * ago the peer accepted certain writes (merge.c). */
     int64_t answered_ms;
 };
 
@@ -90,7 +90,8 @@ struct partition {
     /* Recent counts of heartbeats and successful probes (`good`), and of failed probes (`bad`). If
      * most results are bad, this member suspects its own network and not the instances. */
     uint64_t good, bad;
-    /* At the leader: since when all members have been in contact, and in which term. */
+    /* On the leader: the time since which it has had contact with all members, and the term in
+     * which that was observed. */
     int64_t complete_ms;
     uint64_t complete_term;
     unsigned sweeps;
@@ -104,13 +105,13 @@ struct provisional *registry_get_provisional_writes(struct node *n);
 struct provisional *registry_begin_provisional_change(struct node *n);
 void registry_publish_provisional_changes(struct node *n);
 bool registry_has_no_provisional_writes(const struct node *n);
-/* Returns NULL if id is this member or not a member. */
+/* Returns the state for peer `id`, or NULL if `id` is our own id or does not belong to a member. */
 struct partition_peer *partition_find_peer(struct node *n, uint64_t id);
 void partition_send_to_peer(struct node *n, uint64_t id, const struct peer_frame *f);
 void partition_broadcast(struct node *n, const struct peer_frame *f);
-/* Records when a registry write that succeeded with a quorum was accepted, so that a merge can
- * order it against provisional writes. `unchanged` is true if the write changed nothing; its age is
- * then sent to the other members. */
+/* Records the time at which a normal (not provisional) registry write was accepted, so that a later
+ * merge can order it against provisional writes. `unchanged` is true if the write changed nothing.
+ * Its age is then sent directly to the other members. */
 void registry_record_write_time(struct node *n, const struct catalog_write *w,
                                 const struct catalog_key_parts *at, int64_t accepted_ms,
                                 bool unchanged);

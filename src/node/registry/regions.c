@@ -126,7 +126,7 @@ static void free_stale(struct tree_node *node, void *alloc)
 }
 
 /* Publishes one service to the other regions. The service stays marked as stale until a later pass
- * finds nothing to write, so lost writes are repeated. */
+ * finds its published copy up to date. A lost write is therefore retried. */
 static void publish_one(struct remote *r)
 {
     struct node *n = r->node;

@@ -49,7 +49,8 @@ static bool resolve_url(struct node *n, struct span url, struct tcp_address *a,
                RESOLVER_FOUND;
 }
 
-/* Returns false and keeps the last address if there is no route to any other member's machine. */
+/* Finds and stores the local IP address from which this machine reaches the other members. If there
+ * is no route to any of them, keeps the previous address and returns false. */
 static bool update_source_address(struct node *n)
 {
     for (size_t i = 0; i < replica_cluster(n)->n; i++) {
@@ -80,7 +81,9 @@ static bool address_of(struct node *n, struct span url, struct arena *arena,
     char text[CATALOG_ADDRESS_TEXT];
     if (!resolve_url(n, url, &a, &ip))
         return false;
-    /* Debian resolves a machine's own name to 127.0.1.1, which other machines cannot use. */
+    /* If a host name resolves to a loopback address, use the address from which we reach the other
+     * members instead. Debian resolves a machine's own name to 127.0.1.1, which other machines
+     * cannot use. */
     if (registry_is_loopback(&ip) && !catalog_parse_address(span_text(a.host), &literal) &&
         (n->state.registry->has_source || update_source_address(n)))
         ip = n->state.registry->source;
@@ -137,7 +140,8 @@ static bool turn(struct node *n)
         return false;
     if (!catalog_is_ready(d->catalog) && rebuild(n))
         return true;
-    return heartbeat_flush_to_members(n); /* queued frames are sent in the next iteration */
+    /* True requests another iteration, which sends the queued frames. */
+    return heartbeat_flush_to_members(n);
 }
 
 /* ---- lifecycle ---- */

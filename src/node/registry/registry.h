@@ -1,8 +1,8 @@
-/* registry: the node's service registry: the catalog of applied registrations, and the writes to
- * it.
+/* registry: the node's service registry. It keeps the catalog of applied registrations, and
+ * performs writes.
  *
- * The APIs read the catalog. It is notified of each change before any other subsystem, so a
- * response is never older than the state. */
+ * The APIs answer from the catalog. The catalog is updated before any other subsystem learns of a
+ * change, so a response is never older than the store. */
 #pragma once
 #include "core/catalog/regions.h"
 #include "node/call/pipeline.h"
@@ -54,9 +54,10 @@ struct call_resource registry_acl_resource_for_lookup(struct span ns, struct spa
                                                       struct arena *arena);
 bool registry_authorize_read(const struct call_request *request, struct span ns,
                              struct span service);
-/* Returns the consistency level for a registry write. Normally the write is proposed without a read
- * index, so that it commits even if this member can send but not receive. With authentication
- * enabled it waits for a read index first, since its proposal needs one anyway. */
+/* Returns the consistency level for a registry write. Normally the write is proposed without
+ * waiting for a read index, so that it commits even if this member can send messages but not
+ * receive them. With authentication enabled, the write does wait, because checking its credential
+ * needs a read index anyway. */
 enum call_consistency registry_write_consistency(const struct node *n);
 
 /* ---- writing ---- */
@@ -82,20 +83,21 @@ typedef enum err registry_revise(struct call *call, const struct catalog_instanc
 void registry_read_modify_write(struct call *call, const struct catalog_write *write,
                                 registry_revise *revise, registry_done *done);
 
-/* Returns the IP address of the host that a caller acts for: the caller's own, this member's for a
- * local caller, or the one that a trusted proxy reports (--trusted-proxies). Allocated in the
- * call's arena. */
+/* Returns the IP address of the caller's host, allocated in the call's arena. For a local caller,
+ * that is this member's address. For a trusted proxy (--trusted-proxies), it is the client address
+ * that the proxy reports. */
 struct span registry_caller_host(struct call *call, const struct http_request *r);
-/* Records in each active check who registered it: an administrator, or else the caller's host. This
- * decides later whether the check's output may include the target's response. The caller must have
- * been authenticated. */
+/* Records in each active health check who registered it: an administrator, or else the caller's
+ * host. The author determines whether the check's output may include the target's response. The
+ * caller must have been authenticated. */
 void registry_set_health_check_author(struct call *call, struct catalog_check *checks, size_t n);
 
 /* ---- for node/health ---- */
 
 /* How the last heartbeat of a check arrived (catalog_ttl.via). */
 enum {
-    /* No heartbeat has arrived; the write of the instance's record counts as one. */
+    /* No heartbeat has arrived yet. The last write of the instance's record counts as a
+     * heartbeat. */
     REGISTRY_VIA_RECORD,
     REGISTRY_VIA_SELF,
     REGISTRY_VIA_OTHERS, /* This and higher values: the heartbeat arrived through another member. */
@@ -111,8 +113,8 @@ void registry_advance_clock(struct node *n);
 bool registry_is_partitioned(const struct node *n);
 void registry_on_heartbeat(struct node *n, const struct catalog_instance *i);
 /* Handles the result `f` of an active health check on instance `i`. Returns true if the caller must
- * not report it to the leader, because this member has no quorum or the instance is only
- * provisionally registered. `i` may then be invalid. */
+ * not report the result to the leader, because this member has no quorum or the instance is only
+ * provisionally registered. In that case the caller must not use the pointer `i` again. */
 bool registry_on_probe_result(struct node *n, const struct catalog_instance *i,
                               const struct catalog_report *f);
 /* Call every second on each member. Provisional writes can raise this member's blocking-query

@@ -13,7 +13,8 @@ enum {
 
 struct share {
     struct buf question, body, zipped;
-    uint64_t state[2]; /* identifies the state that the body reflects; caller-defined */
+    /* Version of the data from which the body was built; its meaning is up to the caller. */
+    uint64_t state[2];
     uint64_t used;
 };
 
@@ -23,12 +24,12 @@ struct shares {
     size_t bytes;
 };
 
-/* Returns the cache entry for the key `question`; response_cache_commit must follow. Sets *miss if
- * the entry is new or was built from another state, in which case the caller must fill in its empty
- * body. */
+/* Returns the cache entry for the key `question`. Sets *miss if the entry is new or out of date;
+ * the caller must then fill in its body. The caller must call response_cache_commit afterwards. */
 struct share *response_cache_acquire(struct shares *all, struct alloc *alloc, struct span question,
                                      const uint64_t state[2], bool *miss);
-/* Completes an entry. Returns true if the caller should send s->zipped instead of s->body. */
+/* Finishes a cache entry after its body has been filled in, and compresses the body if that is
+ * useful. Returns true if the caller should send s->zipped instead of s->body. */
 bool response_cache_commit(struct shares *all, struct share *s, bool accepts_gzip);
 /* Called instead of response_cache_commit if the response could not be written. */
 void response_cache_abandon(struct shares *all, struct share *s);

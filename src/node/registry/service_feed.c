@@ -17,17 +17,18 @@ enum { FEED_BUDGET_US = 4000 };
 struct push_feed {
     struct feed *of;
     struct push_stream *stream;
-    /* next and prev link the subscribers of one service; sibling links the subscriptions of one
-     * client stream. */
+    /* `next` and `prev` link the subscribers of one service. `sibling` links the subscriptions of
+     * one client stream. */
     struct push_feed *next, *prev, *sibling;
     int64_t id;
     bool behind;
 };
 
 struct feed {
-    struct feed *alike, *next_due; /* alike: next feed with the same hash */
+    /* The next feed with the same hash, and the next feed in the `due` list. */
+    struct feed *alike, *next_due;
     uint64_t hash;
-    struct span ns, service; /* escaped as in keys */
+    struct span ns, service; /* the namespace and service name, escaped as in store keys */
     struct service_topic topic;
     /* `memory` holds the copy of the service that was last sent to subscribers. */
     struct arena names, memory;
@@ -72,8 +73,8 @@ static void encode_mesh_settings(struct node *n, struct push_feed *u, struct buf
         n, &name, push_check_read_permission(u->stream, &rules, 1) == ERR_OK, out);
 }
 
-/* Sends the whole service to one subscriber. The feed's last-sent state stays unchanged for the
- * others. */
+/* Sends the full state of the service to one subscriber. It does not change the feed's record of
+ * what was last sent, from which the other subscribers' updates are computed. */
 static void send_full_state(struct node *n, struct push_feed *u)
 {
     struct service_sent_state now;

@@ -113,8 +113,9 @@ static void on_registered(struct call *call, enum err e)
     call_answer_http(call, &a);
 }
 
-/* A registration keeps earlier check results and any checks that it omits. This second write
- * therefore sets the TTL check to passing, or removes it if the new registration has no TTL. */
+/* The second write of a registration: sets the TTL check to passing, or removes the check if the
+ * registration has no TTL. It is needed because the first write keeps earlier check results, and
+ * any checks that the registration omits. */
 static void reset_ttl_check(struct call *call, enum err e)
 {
     const struct service_request *s = call->rest->service;
@@ -130,7 +131,8 @@ static void reset_ttl_check(struct call *call, enum err e)
         registry_write(call, &ask, on_registered);
 }
 
-/* Returns the ID of the instance's TTL check. Consul clients choose their own check IDs. */
+/* Returns the ID of the instance's TTL check. It is "service:ID" by default, but must be looked up
+ * because Consul clients can choose their own check IDs. */
 static struct span heartbeat_of(struct call *call)
 {
     const struct service_request *s = call->rest->service;

@@ -1,5 +1,5 @@
 /* Plans the service changes of a /v1/txn transaction against the current state. If that state
- * changes first, the transaction fails and is planned again. */
+ * changes before the commit, the transaction fails and is planned again. */
 #include "api/rest/rest.h"
 #include "api/rest/service/service.h"
 #include "base/check.h"
@@ -94,8 +94,8 @@ static bool is_duplicate(const struct service_changes *c, size_t at)
     return false;
 }
 
-/* The compares and operations collected for the transaction. Collecting stops once they exceed the
- * transaction limit; change_build_txn then refuses the transaction. */
+/* The compares and operations collected for the transaction. No more are collected once they exceed
+ * the limit for one transaction, which change_build_txn then reports as an error. */
 struct plan {
     struct kv_compare *compares;
     struct kv_op *ops;

@@ -6,7 +6,8 @@
 /* The state of one registry write. Allocated in the call's arena. */
 struct registry_work {
     struct call *call;
-    /* The `provisional` request replaces `commit` if no quorum is found. */
+    /* `commit` writes through Raft. If it finds no quorum, `provisional` accepts the write locally
+     * instead. */
     struct call_request commit, provisional;
     /* Points to whichever of `commit` and `provisional` is running. */
     struct call_request *request;
@@ -18,16 +19,17 @@ struct registry_work {
     struct loop_timer timer;
     struct journal_wait stored;
     int64_t began_ms, accepted_ms, stamp;
-    bool replanned; /* the write was already planned again to remove a duplicate instance ID */
+    /* True after the one retry that removes a duplicate registration of the instance ID. */
+    bool replanned;
     /* True if a heartbeat is writing only the check's new output. The heartbeat succeeds even if
      * that write fails. */
     bool output_only;
 };
 
-/* Describes the write to the request pipeline. The instance's key is given only to select rate
- * limits, and is not authorized here: it includes the service name, which is unknown if the
- * instance is not registered. Permissions are checked later on the keys that the write changes, or
- * by authorize_instance if it changes none. */
+/* Describes the write to the request pipeline. The instance's key is passed only to select rate
+ * limits. The key cannot be authorized yet, because it includes the service name, which is unknown
+ * for an unregistered instance. Permissions are checked later on the keys that the write changes,
+ * or by authorize_instance if it changes none. */
 static enum err describe(struct call_request *request)
 {
     struct registry_work *w = request->context;
@@ -130,9 +132,9 @@ static void add_to_journal(struct registry_work *w)
     static const char *const names[] = { "key" };
     struct node *n = w->call->node;
     struct provisional_origin origin = { w->request->user, w->accepted_ms, w->stamp };
-    /* Record that a quorum was missing, unless the write is provisional only to stay behind earlier
-     * provisional writes of its instance. Tracking the loss of the leader is not enough, because a
-     * short partition can heal before this member notices it. */
+    /* Record that a quorum was missing. This must be done here, because a short partition can heal
+     * before this member notices that it has lost its leader. Skip it if the write is provisional
+     * only so that it does not overtake earlier provisional writes of its instance. */
     if (!provisional_has_writes_for_instance(registry_get_provisional_writes(n), &w->ask) ||
         !replica_is_caught_up(n))
         n->state.registry->partition->no_quorum_ms = loop_lasting_ms();
@@ -146,8 +148,8 @@ static void add_to_journal(struct registry_work *w)
         stored(&w->stored, e);
 }
 
-/* True if the transaction takes a check from another instance. Such a write cannot be provisional,
- * because the journal is merged one instance at a time. */
+/* True if the transaction moves a health check from another instance to this one. Such a write
+ * cannot be provisional, because the journal is merged one instance at a time. */
 static bool moves_check(const struct registry_work *w, const struct txn *t)
 {
     struct catalog_key_parts at;
@@ -159,8 +161,7 @@ static bool moves_check(const struct registry_work *w, const struct txn *t)
     return false;
 }
 
-/* Applies to a provisional write the checks that it would undergo if it were committed through
- * Raft. */
+/* Checks a provisional write in the same way as a write that is committed through Raft. */
 static enum err check_provisional(struct registry_work *w, const struct txn *t)
 {
     struct node *n = w->call->node;
@@ -173,10 +174,10 @@ static enum err check_provisional(struct registry_work *w, const struct txn *t)
     return e == ERR_OK ? machine_would(&n->machine, &r, &n->turn) : e;
 }
 
-/* True if a check update that repeats the local status should still go into the journal, because
- * members across the partition may have another status. Such updates stop being journaled once the
- * journal is a tenth full. "Passing" with a short TTL is never journaled, because the client soon
- * sends it again. */
+/* True if a check update should be journaled although it does not change the status on this member.
+ * Members on the other side of the partition may have a different status, so the answer is usually
+ * yes. It is no once the journal is a tenth full. It is also no for "passing" with a short TTL,
+ * because the client will soon send that again. */
 static bool journals_repeat(const struct registry_work *w)
 {
     enum { LONG_TTL_MS = 60000, SHARE = 10 };
@@ -301,8 +302,9 @@ static void succeed(struct registry_work *w, bool repeat)
     finish(w, ERR_OK);
 }
 
-/* True if a concurrent request has registered the same ID under another service. No compare can
- * detect that, because the service is part of the key. */
+/* True if a concurrent request has registered the same instance ID under another service. A compare
+ * in the transaction cannot detect that, because the service name is part of the key, so the two
+ * registrations write different keys. */
 static bool registered_duplicate(const struct registry_work *w)
 {
     const struct catalog *c = registry_catalog(w->call->node);
@@ -341,9 +343,10 @@ static void commit(struct registry_work *w, const struct txn *t)
     call_commit(&w->commit, &r);
 }
 
-/* True if a heartbeat can be handled on the current state. Otherwise records it at once and waits
- * for a read index, because another member may have changed the check's status. Most heartbeats
- * repeat "passing", and an up-to-date leader handles those without a read index. */
+/* True if this member's state is recent enough to handle the heartbeat. If not, records the
+ * heartbeat's time and waits for a read index, because another member may have changed the check's
+ * status. An up-to-date leader skips the wait for the common case, a heartbeat that reports
+ * "passing". */
 static bool heartbeat_is_current(struct registry_work *w)
 {
     struct node *n = w->call->node;
@@ -397,8 +400,8 @@ static void run(struct call_request *request)
         commit(w, &t);
         return;
     }
-    /* Pass a read barrier before responding. There is nothing to commit, so no compare would detect
-     * that the local state is stale. */
+    /* Pass a read barrier before responding. Normally the compares of the transaction detect that
+     * the local state was stale, but here there is no transaction to commit. */
     if (!heartbeat &&
         !call_read_barrier(request, may_be_provisional(w) ? CALL_AVAILABLE : CALL_STRICT))
         return;

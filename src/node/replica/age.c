@@ -2,9 +2,9 @@
  * to have applied every committed entry. */
 #include "node/replica/replica_int.h"
 
-/* Updates the time at which this member was last up to date. One commit index is tracked until it
- * is applied, even if newer ones arrive. Otherwise a member that always lags slightly would never
- * appear to catch up. */
+/* Updates the time at which this member was last up to date. It waits for one commit index to be
+ * applied, and ignores newer ones meanwhile. If it always waited for the newest, a member that lags
+ * slightly would never appear to catch up. */
 void replica_update_staleness(struct node *n)
 {
     struct age *a = &n->state.replica->age;
@@ -24,10 +24,10 @@ void replica_update_staleness(struct node *n)
 
 /* ---- stalls ---- */
 
-/* The unit of both limits is the election timeout or one second, whichever is longer. A follower is
- * behind if its state is older than BEHIND. It is stalled if its state is older than STALLED and it
- * has already been behind for a period of BEHIND. That period lets it catch up after an election or
- * a process pause. */
+/* Limits on a follower's staleness, in units of stall_unit_ms. A follower is "behind" if its state
+ * is more than BEHIND units old. It is "stalled" if its state is more than STALLED units old and it
+ * has been behind for BEHIND units. The second condition gives it time to catch up after an
+ * election or a process pause. */
 enum { BEHIND = 2, STALLED = 5 };
 
 static int64_t stall_unit_ms(const struct node *n)
@@ -115,8 +115,8 @@ int64_t replica_staleness_ms(struct node *n)
     replica_update_staleness(n);
     int64_t now = loop_lasting_ms();
     if (n->state.replica->cluster.alone && n->state.replica->update.role == RAFT_LEADER)
-        /* The only voter is never stale, because no client can have seen an entry that it has not
-         * applied. */
+        /* If this member is the only voter, its state is never stale: no client can have seen an
+         * entry that this member has not applied. */
         a->age_ms = 0;
     else if (!a->known_ms)
         a->age_ms = since_last_write(n);

@@ -131,9 +131,9 @@ static void apply_members(struct node *n, const struct raft_entry *e, struct pro
         waiter_deliver_reply(p.waiter, &(struct reply){ .type = REQUEST_MEMBERS });
 }
 
-/* Removes and returns the proposal that waits for the log entry with this `index` and `term`. Other
- * proposals up to `index` are failed. One with the same index but another term was overwritten by a
- * new leader, so it certainly did not take effect. */
+/* Removes and returns the proposal that waits for the log entry with this `index` and `term`. Fails
+ * all other proposals up to `index`. A proposal with the same index but another term is known to
+ * have had no effect, because a new leader overwrote its entry. */
 static struct proposal pop_awaited(struct node *n, uint64_t index, uint64_t term)
 {
     struct proposal found = { .waiter = NULL };
@@ -218,7 +218,8 @@ void large_delete_fail_caller_if_timed_out(struct node *n, int64_t before_ms)
 
 /* ---- once per loop iteration ---- */
 
-/* Prefetches the keys that the next few entries put. Returns the index of the last of them. */
+/* Prefetches the keys that the next few log entries will write. Returns the index of the last entry
+ * covered. */
 static uint64_t prefetch_entries(const struct node *n, uint64_t index, uint64_t commit)
 {
     struct span keys[KV_PREFETCH_KEYS_MAX];
@@ -254,7 +255,7 @@ static void apply_committed(struct node *n)
         node_request_loop_iteration(n);
 }
 
-/* Logs at most one line per second. The message is etcd's. */
+/* Counts a slow apply, and logs it at most once per second, with the same message as etcd. */
 static void report_slow_apply(struct node *n, uint64_t before, int64_t took_us)
 {
     n->metrics.slow_applies++;

@@ -1,9 +1,9 @@
 /* Implements --auto-join. A member with an empty data directory cannot tell a first start from a
  * lost disk, so it asks all others in --initial-cluster whether the cluster exists.
  *
- * It uses its initial member id only if every other member replies that no election has begun. A
- * candidate stores its term before it requests votes, so no vote that was cast under that id before
- * a disk loss can then matter.
+ * It uses its initial member id only if every other member replies that no election has begun. That
+ * is safe even after a disk loss. A candidate stores its term before it requests votes, so any
+ * member that had received a vote from this id would report an election.
  *
  * In every other case it waits for the leader, which removes the old member and adds one with a new
  * id. A missing reply never counts as an answer, so a partitioned member cannot create a second
@@ -160,8 +160,9 @@ struct peer_frame auto_join_handle_request(struct node *n, const struct peer_aut
      * reach the same member twice, or reach itself. */
     if (!is_address(j->to, p->peer_url) || !j->incarnation)
         return refusal(PEER_REFUSED_MEMBER, NULL);
-    /* Compare the cluster token instead of the cluster id. The caller derives its id from
-     * --initial-cluster, which may have changed since the cluster was created. */
+    /* Identify the cluster by its --initial-cluster-token, not by its id. The joining member
+     * derives the cluster id from --initial-cluster, which may have changed since the cluster was
+     * created. */
     if (j->token != auto_join_cluster_token_hash(n))
         return refusal(PEER_REFUSED_CLUSTER, "it has another --initial-cluster-token");
     const struct member *m = p->o.member ? find_caller(n, j) : NULL;

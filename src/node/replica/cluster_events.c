@@ -33,9 +33,9 @@ void cluster_record_member_change_event(struct node *n, const struct request *r,
         propose_event(n, &told);
 }
 
-/* On the leader, adds a "restore" event to the journal if the cluster was restored from a backup. A
- * restore changes the cluster id, so the id in the journal no longer matches. If two successive
- * leaders propose the event, only the first counts. */
+/* On the leader, adds a "restore" event to the journal if the cluster was restored from a backup.
+ * It detects a restore because the cluster id then differs from the one in the journal. If two
+ * successive leaders propose the event, it is recorded only once. */
 void cluster_record_restore_event(struct node *n)
 {
     char revision[40];

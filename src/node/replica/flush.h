@@ -1,4 +1,5 @@
-/* flush: the replica's last step in a loop iteration. */
+/* flush: sends what was queued for the replica during an event loop iteration, at the end of that
+ * iteration. */
 #pragma once
 
 struct node;

@@ -145,7 +145,8 @@ TEST(lines_between_regions)
     snprintf(b.url, sizeof(b.url), "127.0.0.1:%u", peers_listen_port(b.called));
     b.out = region_conn_open(b.caller, b.url, &b);
     EXPECT(b.out && run(large_frame_arrived) && b.ups == 1 && b.asked == 1);
-    EXPECT(peers_connected_count(b.caller) == 0); /* a line does not count as a member */
+    /* A connection to another region is not counted as a connected member. */
+    EXPECT(peers_connected_count(b.caller) == 0);
     region_conn_disconnect(b.out, "for a test");
     EXPECT(run(reconnected) && b.downs == 1 && b.lost == 1 && b.asked == 2);
     EXPECT(!region_conn_set_address(b.out, "nonsense") && region_conn_set_address(b.out, b.url));

@@ -9,7 +9,8 @@
 #include "core/raft/raft.h"
 
 enum {
-    /* A member must report its priority this long, without a gap, before it is made leader. */
+    /* A member must have reported its priority continuously for this long before it is made
+     * leader. */
     PRIORITY_STEADY_MS = 5000,
     PRIORITY_PAUSE_MS = 3000,
     PRIORITY_RETRY_MS = 30000, /* minimum time between transfer attempts */

@@ -10,9 +10,10 @@
 #include "node/replica/cluster_events.h"
 
 enum {
-    RETRY_MS = 20,          /* delay between attempts */
-    TRANSFER_ELECTIONS = 2, /* election timeouts after which Raft has aborted a transfer */
-    NAMED_MAX = 3,          /* members listed in an error message */
+    RETRY_MS = 20, /* delay between attempts */
+    /* Raft aborts a leadership transfer within this many election timeouts. */
+    TRANSFER_ELECTIONS = 2,
+    NAMED_MAX = 3, /* members listed in an error message */
 };
 
 struct reconfigure {
@@ -32,10 +33,13 @@ struct reconfigure {
         STEP_DONE
     } step;    /* progress of the request */
     bool sent; /* an attempt was sent and may have taken effect */
-    /* A read index was applied, so the local membership is recent enough to reject the request. */
+    /* True after waiting for a read index. This member's copy of the membership is then current, so
+     * an error that is based on it can be returned to the client. */
     bool looked;
-    int64_t since_ms, at_ms; /* at_ms: time of the next attempt, or when the transfer began. */
-    enum err why;            /* the reason for waiting, or the final result */
+    /* since_ms: when the request began. at_ms: time of the next attempt, or when the leadership
+     * transfer began. */
+    int64_t since_ms, at_ms;
+    enum err why; /* the reason for waiting, or the final result */
 };
 
 /* ---- building the new membership ---- */
@@ -101,12 +105,12 @@ static enum err build_with_added(struct node *n, struct reconfigure *x, struct w
     x->name = r->member.name;
     if (!x->member)
         x->member = prng_next(&n->state.replica->prng) >> 1 | 1;
-    /* A new voter that is never started must not cost the cluster its quorum, so it is added as
-     * RAFT_INVITED and votes only later (raft.h). */
+    /* Add a new voter as RAFT_INVITED, which does not vote yet (raft.h). Otherwise a member that is
+     * added but never started could make the cluster lose its quorum. */
     bool known = n->machine.level >= MACHINE_LEVEL_RECONFIGURE;
     if (!known && !r->member.learner && n->state.replica->cluster.alone && !n->params.hold_level)
-        /* A single server that has just started is about to raise its cluster version. Have the
-         * request retried, so that it can then use RAFT_INVITED. */
+        /* RAFT_INVITED needs a newer cluster version. A standalone server that has just started
+         * will raise its version in a moment, so have the request retried. */
         return ERR_CHANGE_PENDING;
     unsigned voter = known ? RAFT_INVITED : RAFT_VOTER;
     membership_builder_add(w, x->member, r->member.learner ? 0 : voter, &info);
@@ -121,8 +125,8 @@ static bool parse_url(struct span url, struct tcp_address *out)
     return tcp_parse(text, out, NULL) == ERR_OK;
 }
 
-/* True if a member may use this peer URL. It would be unreachable at a wildcard address or at
- * another member's client address. */
+/* True if member `id` may change its peer URL to `url`. Wildcard addresses and the client addresses
+ * of other members are refused, because the member would be unreachable there. */
 static bool can_move_to(const struct node *n, uint64_t id, struct span url)
 {
     const struct cluster *c = &n->state.replica->cluster;
@@ -195,7 +199,8 @@ static bool voters_change(const struct node *n, const struct raft_member *member
     return moved || voters != had;
 }
 
-/* As in etcd, a member counts as started once it has a name. */
+/* True if the member has started at least once, as shown by its recorded data directory ID or, as
+ * in etcd, by its name. */
 static bool is_started(const struct member *m)
 {
     return m && (m->info.incarnation || m->info.name.len);
@@ -208,9 +213,9 @@ static bool is_replicating(const struct node *n, uint64_t id)
     return is_alive(n, id) && !replica_member_is_stalled(n, id);
 }
 
-/* Refuses a change of peer addresses that would cost the quorum, counting each moving member as
- * down. Clusters with one or two voters are exempt, because they cannot move a member without an
- * outage. */
+/* Refuses a change of peer addresses that would lose the quorum. Each member whose address changes
+ * counts as down. Clusters with one or two voters are exempt, because they could otherwise never
+ * change an address. */
 static enum err check_new_addresses(const struct node *n, const struct raft_member *members,
                                     size_t count)
 {
@@ -249,8 +254,8 @@ enum err reconfigure_check_quorum(const struct node *n, const struct raft_member
         if (m && !m->votes && !alive)
             return ERR_LEARNER_BEHIND;
         voters++;
-        /* When adding a member, count stalled members as up, so that they can be replaced. This is
-         * safe because the new member votes only after it has caught up. */
+        /* When adding a member, count stalled members as up. Otherwise no replacement could be
+         * added for them. This is safe because the new member votes only after it has caught up. */
         up += adds ? alive : is_replicating(n, members[i].id);
         started += alive || is_started(m);
     }
@@ -311,7 +316,8 @@ static enum err send_change(struct node *n, struct reconfigure *x, struct wanted
     } else if (peers_protocol_version(n, n->state.replica->update.leader) <
                    MACHINE_LEVEL_RECONFIGURE &&
                reconfigure_check_quorum(n, w->members, w->n) != ERR_OK) {
-        /* Refuse here, because a leader of an older release does not check the quorum. */
+        /* Refuse on this follower, because a leader of an older release does not check that the new
+         * membership has a quorum. */
         e = ERR_UNHEALTHY;
     } else {
         struct buf b;
@@ -332,8 +338,8 @@ static enum err cancel_change(struct node *n, struct reconfigure *x)
     const struct raft_member *before = raft_members_before(n->state.replica->raft, &count);
     if (n->state.replica->update.role != RAFT_LEADER)
         return n->state.replica->update.leader ? ERR_NOT_LEADER : ERR_NO_LEADER;
-    /* Refuse to cancel while members of an older release may be present. If the change is a
-     * removal, they could keep rejecting that member's connections even after it is cancelled. */
+    /* Refuse to cancel while members of an older release may be present. After a cancelled removal,
+     * they could keep rejecting connections from the member that was to be removed. */
     if (n->machine.level < MACHINE_LEVEL_RECONFIGURE)
         return ERR_LEVEL;
     if (!before)
@@ -490,7 +496,8 @@ void reconfigure_cancel_callback(struct reconfigure *x)
     x->done = NULL;
 }
 
-/* True if the error only shows that an earlier attempt has succeeded. */
+/* True if a retry failed only because an earlier attempt had already made the change, as with
+ * ERR_MEMBER_EXISTS after adding a member. */
 static bool succeeded_earlier(const struct reconfigure *x, enum err e)
 {
     enum request_type type = x->request.type;

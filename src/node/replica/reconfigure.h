@@ -1,10 +1,10 @@
 /* reconfigure: requests that change the membership or transfer leadership.
  *
  * Changes run one at a time. A request that finds no leader, or an earlier change still pending,
- * waits for up to REQUEST_TIMEOUT_MS. The complete new membership is derived from this node's, and
- * the leader accepts it only if its own is the same (raft_members_digest). An attempt with an
- * unknown outcome can therefore be repeated safely. A node rejects a request only after it has
- * applied everything that was committed before the request. */
+ * waits for up to REQUEST_TIMEOUT_MS. This node builds the complete new membership from its current
+ * one. The leader accepts the result only if it has the same current membership
+ * (raft_members_digest), so an attempt with an unknown outcome can safely be repeated. Before a
+ * node rejects a request, it applies everything that was committed before the request. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -57,17 +57,17 @@ void reconfigure_advance_requests(struct node *n);
 void reconfigure_on_timer(void *context); /* only wakes up the event loop */
 void reconfigure_close(struct node *n);   /* frees all requests without answering them */
 
-/* Checks that the live members, as this node sees them, would form a quorum of the new membership.
- * This is etcd's strict check, with its errors (server/etcdserver/server.go, mayAddMember,
- * mayPromoteMember and mayRemoveMember). A new member counts as down, but a cluster of one may
- * always grow to two. A voter whose peer address changes counts as down too. */
+/* Checks that the members that this node sees as alive would form a quorum of the new membership. A
+ * new member counts as down, and so does a voter whose peer address changes. A cluster of one may
+ * always grow to two. The rules and errors are those of etcd's strict check (mayAddMember,
+ * mayPromoteMember and mayRemoveMember in server/etcdserver/server.go). */
 enum err reconfigure_check_quorum(const struct node *n, const struct raft_member *members,
                                   size_t count) MUST_CHECK;
 
-/* True if this member does not know that its newest membership is committed. */
+/* True if the newest membership change in this member's log is not yet known to be committed. */
 bool reconfigure_is_pending(const struct node *n);
 
-/* True if r undoes this leader's uncommitted membership change, by cancelling it or by removing a
- * voter that it added. Such a request must not wait for a read index, because the new membership
- * may have no quorum. */
+/* True if the request `r` undoes this leader's uncommitted membership change. It can do so by
+ * cancelling the change, or by removing a voter that the change added. Such a request must not wait
+ * for a read index, because the new membership may have no quorum. */
 bool reconfigure_undoes_pending_change(const struct node *n, const struct request *r);

@@ -39,8 +39,8 @@ enum {
 enum err replica_propose(struct node *n, const struct request *r, struct waiter *t,
                          int64_t lease) MUST_CHECK;
 /* Proposes a transaction with the server's own permissions, without a waiter. Returns the errors of
- * replica_propose, or ERR_UNHEALTHY if this follower cannot keep up with the log. Callers retry
- * until they see the transaction applied locally, so such a follower would flood the log. */
+ * replica_propose. A follower that cannot keep up with the log refuses with ERR_UNHEALTHY. It would
+ * otherwise flood the log, because callers retry until they see the transaction applied locally. */
 enum err replica_propose_txn(struct node *n, const struct txn *t) MUST_CHECK;
 /* Returns the error that the request would get now, without proposing it. Besides the errors of
  * replica_propose, this may be ERR_QUOTA_EXCEEDED or ERR_CORRUPT_CLUSTER. */
@@ -59,10 +59,11 @@ bool transfer_is_loading_snapshot(const struct node *n);
  * may be given a pointer to one. */
 bool upkeep_will_free_versions(const struct node *n);
 
-/* Returns an upper limit on staleness: the state has everything that was committed this long
- * ago. */
+/* Returns the maximum staleness of this member's state. Every entry that was committed more than
+ * that many milliseconds ago has been applied. */
 int64_t replica_staleness_ms(struct node *n);
-/* True if entries are applied moments after their commit, as opposed to log replay or catch-up. */
+/* True if this member is applying entries soon after they are committed. False while it replays its
+ * log or lags behind. */
 bool replica_is_caught_up(struct node *n);
 /* True if there is a leader, but this member has been unable to apply newly committed entries for
  * about five seconds. Other members have newer data, so this member must not serve its state as
@@ -95,14 +96,15 @@ void forward_get_lease_ttl(struct node *n, struct waiter *t, int64_t lease);
 /* Renews a lease on the leader. The waiter's `renewed` callback may be called at once or later. */
 void leasing_renew_lease(struct node *n, struct waiter *t, int64_t lease);
 
-/* Requests a read barrier and returns its number (`fence`), which the caller polls with
- * read_barrier_has_passed. Many callers share one read index. The barrier has passed once this
- * member has applied everything that was committed before this call. It may never pass. */
+/* Requests a read barrier and returns its number, which the caller polls with
+ * read_barrier_has_passed. The barrier has passed once this member has applied everything that was
+ * committed before this call. Without a quorum, that may never happen. Many callers share one read
+ * index request. */
 uint64_t read_barrier_request(struct node *n);
 bool read_barrier_has_passed(const struct node *n, uint64_t fence);
-/* True if this member leads and has applied all that it knows to be committed. A write then needs
- * no read barrier: if the member was deposed without knowing, nothing that it appends in this term
- * can be committed. */
+/* True if this member is the leader and has applied everything that it knows to be committed. A
+ * write then needs no read barrier. That is safe even if the member was deposed without knowing it,
+ * because its write then cannot commit. */
 bool read_barrier_is_unnecessary(const struct node *n);
 
 /* ---- cluster status ---- */
@@ -135,8 +137,8 @@ void replica_set_client_url(struct node *n, const char *url); /* up to PEER_URL_
  * While a majority of the voters agree on the time, loop_wall_ms returns that time, whatever this
  * machine's clock says. Without a majority it returns the machine's. */
 
-/* True if the wall clock can be trusted. While it cannot, nothing may be deleted, published or
- * rotated because of the time. */
+/* True if the wall clock can be trusted. Time-based deletion, publishing and rotation must not run
+ * while this is false. */
 bool replica_clock_is_trusted(const struct node *n);
 enum clock_state replica_clock_state(const struct node *n);
 
@@ -167,14 +169,15 @@ bool replica_cluster_version_is_settled(const struct node *n);
 /* True if the checkpoint and log that were read at startup leave authentication enabled. */
 bool replica_auth_enabled_on_disk(const struct node *n);
 
-/* The leader calls this for each forwarded command, because the follower that authenticated the
- * author may lag behind. An error refuses the command before it enters the log. */
+/* Checks that the author of a forwarded command is still authenticated. The leader calls it,
+ * because the follower that accepted the command may have stale state. An error refuses the command
+ * before it enters the log. */
 typedef enum err author_check(struct node *n, const struct request *r);
 void replica_set_author_check(struct node *n, author_check *check);
 
 /* Called when a server with an empty data directory asks to join. If a join token was redeemed for
- * that address and it is not a member yet, the callback starts the membership change and returns a
- * message for the joining server's log. Otherwise it returns NULL. */
+ * `peer_url` and that server is not a member yet, the callback starts adding it and returns a
+ * message for that server's log. Otherwise the callback returns NULL. */
 typedef const char *member_admission(struct node *n, struct span peer_url);
 void replica_set_join_admission_hook(struct node *n, member_admission *admission);
 
@@ -205,7 +208,7 @@ bool replica_is_out_of_space(const struct node *n);
  * forwards writes for as long as it can keep up with the log. */
 bool replica_is_too_full_for_writes(const struct node *n);
 /* True if the write fits neither within --quota-backend-bytes nor in the reserve that a full store
- * keeps for essential writes. */
+ * keeps for emergency writes. */
 bool replica_is_over_quota(struct node *n, const struct request *r);
 int64_t replica_store_bytes_max(const struct node *n);
 bool replica_compacts_automatically(const struct node *n);

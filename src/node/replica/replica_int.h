@@ -70,8 +70,11 @@ struct compactor {
 
 /* Tracks how stale this member's state may be (age.c). */
 struct age {
-    struct raft_known due;   /* a commit index that is not applied yet; at_ms is 0 if none */
-    int64_t known_ms;        /* everything committed at this time is applied; 0 if unknown */
+    /* A known commit index that this member has not applied yet; due.at_ms is 0 if there is
+     * none. */
+    struct raft_known due;
+    /* All entries that were committed by this time have been applied here; 0 if unknown. */
+    int64_t known_ms;
     int64_t turn_ms, age_ms; /* the cached age, and the loop time when it was computed */
     int64_t behind_ms;       /* since when this follower has been behind; 0 if it is not */
     bool stalled;
@@ -128,8 +131,10 @@ struct replica {
     struct raft *raft;
     struct log_memory log_memory;
     struct age age;
-    uint64_t backup_cluster;   /* the backup's cluster id at the first start after a restore */
-    bool counting;             /* this node leads and has applied all entries of earlier terms */
+    uint64_t backup_cluster; /* the backup's cluster id at the first start after a restore */
+    /* This node counts down lease TTLs: it is the leader and has applied all entries of earlier
+     * terms. */
+    bool counting;
     struct raft_update update; /* the latest update: role, term, leader, commit index */
     struct buf commands;       /* pending commands, concatenated */
     VEC(size_t) command_ends;
@@ -173,13 +178,14 @@ struct replica {
     int64_t store_bytes_max;
     struct upkeep *upkeep;
     uint64_t spare; /* number of a preallocated segment; 0 if none */
-    /* Size of the preallocated segment. If there is none, this is at most the size of the newest
-     * segment. */
+    /* Size of the preallocated log segment. While none is preallocated, the value is no larger than
+     * the newest segment in use. */
     uint32_t spare_bytes;
     uint32_t next_segment_bytes; /* from storage_next_segment_bytes */
     uint64_t auth_index;         /* index of the last auth change or login in the log at startup */
-    uint64_t auth_change_index;  /* the same without logins */
-    bool auth_asked;         /* the checkpoint and log at startup leave authentication enabled */
+    uint64_t auth_change_index;  /* like auth_index, but ignoring logins */
+    /* True if authentication is enabled after applying the checkpoint and log found at startup. */
+    bool auth_asked;
     uint64_t ready_index;    /* see replica_last_index_at_startup */
     uint64_t log_bytes_read; /* size of the entries after the checkpoint at startup */
     struct compactor compactor;
@@ -192,7 +198,8 @@ struct replica {
     char peer_url[PEER_URL_MAX + 1];   /* the address that other members dial */
     char client_url[PEER_URL_MAX + 1]; /* advertised client URLs, comma-separated */
     uint64_t incarnation;              /* random id of our data directory */
-    bool listens_at_peer_url;          /* --listen-peers was not given */
+    /* True if --listen-peers was not given, so that we listen at peer_url. */
+    bool listens_at_peer_url;
     bool all_are_new;       /* --auto-join has found that the cluster does not exist yet */
     uint32_t segment_bytes; /* LOG_SEGMENT_BYTES, except in tests */
     /* Called when a peer reports that this member was removed or its data directory replaced. */
@@ -242,7 +249,8 @@ enum err proposer_step_raft(struct node *n, struct raft_event *event,
 enum err proposer_step_raft_and_update(struct node *n, struct raft_event *event) MUST_CHECK;
 /* True if everything that was committed at our last contact with a leader is applied here. */
 bool replica_has_applied_known_commit(const struct node *n);
-void proposer_arm_raft_timer(struct node *n); /* uses the timeout of the latest update */
+/* Sets the timer to the timeout in Raft's latest update. */
+void proposer_arm_raft_timer(struct node *n);
 /* Queues the update's log records and sends its messages. */
 void proposer_handle_update(struct node *n, const struct raft_update *u);
 void proposer_process_pending(struct node *n);
@@ -261,7 +269,8 @@ void replica_check_for_stall(struct node *n);  /* called every second */
 void store_space_check_size_limit(struct node *n); /* called after entries were applied */
 /* Measures the disk and the store. lacks_segment: no spare log segment could be allocated. */
 void store_space_update_usage(struct node *n, bool lacks_segment);
-/* Call this after each append to the log. */
+/* Counts appended log bytes, and checks free disk space after every SPACE_CHECK_BYTES. Call it
+ * after each append to the log. */
 void store_space_add_log_bytes(struct node *n, size_t bytes);
 /* True if writes are refused for any space-related reason, including the NOSPACE alarm. */
 bool store_space_is_exhausted(const struct node *n);
@@ -271,9 +280,10 @@ bool store_is_full_of_deleted_data(const struct node *n);
 /* Returns the write's class, which decides whether a full store accepts it. Calls
  * space_reserve_classify_write unless the request is already classified. */
 struct request_reserve store_space_get_reserve_class(struct node *n, const struct request *r);
-/* ERR_NOSPACE */
+/* Returns ERR_NOSPACE if this member has too little space for the write. */
 enum err store_space_admit_write(struct node *n, const struct request *r) MUST_CHECK;
-/* call once a write is proposed */
+/* Counts a write against the space reserve if it uses the reserve. Call it after the write is
+ * proposed. */
 void store_space_charge_reserve(struct node *n, const struct request *r);
 
 /* ---- vitals.c ---- */
@@ -295,16 +305,18 @@ void apply_committed_entries(struct node *n);
 /* Abandons the entry that is being applied in steps and fails its proposal with e. Used at shutdown
  * and before the state is replaced. */
 void apply_abort_large_delete(struct node *n, enum err e);
-/* Fails the client of the large delete in progress with ERR_TIMEOUT, if it has been waiting since
- * before before_ms. */
+/* Sends ERR_TIMEOUT to the client of the running large delete, if its wait began earlier than
+ * `before_ms`. */
 void large_delete_fail_caller_if_timed_out(struct node *n, int64_t before_ms);
 void apply_update_txn_metrics(struct metrics *m, const struct kv_txn_result *t);
 
 /* ---- leasing.c ---- */
 
-/* Call before the update is stored in replica->update. */
+/* Stops the lease countdown if this member is no longer the leader or the term has changed. Must be
+ * called before `u` is stored in replica->update. */
 void leasing_on_raft_update(struct node *n, const struct raft_update *u);
-/* Call before applying an entry of this term. */
+/* Call before applying each entry. When a new leader applies the first entry of its own term, this
+ * restarts the countdown of all leases. */
 void leasing_before_apply(struct node *n, uint64_t term);
 void leasing_arm_timer(struct node *n); /* call when deadlines have changed */
 void leasing_on_timer(void *context);
@@ -320,8 +332,8 @@ void leasing_process_renewal(struct node *n, struct renewal r);
 /* ---- cluster_version.c ---- */
 
 bool cluster_version_allows(const struct node *n, const struct request *r);
-void cluster_version_refuse_older_peers(
-    struct node *n); /* refuses peers older than the cluster version */
+/* Refuses peers that do not support the current cluster version. */
+void cluster_version_refuse_older_peers(struct node *n);
 void cluster_version_on_applied(struct node *n);
 /* On the leader, raises the version once all members support it. */
 void cluster_version_try_raise(struct node *n);
@@ -344,7 +356,7 @@ void upkeep_write_final_checkpoint(
 bool compactor_open(struct node *n); /* logs the reason and returns false on failure */
 void compactor_close(struct node *n);
 void compactor_tick(struct node *n);
-/* Adds this node's history retention to a compaction request. Returns the copy in `out`, or r
- * unchanged if the cluster version is too old for retention settings. */
+/* Copies the compaction request `r` to `out`, adds this node's history retention settings, and
+ * returns `out`. Returns `r` instead if the cluster version is too old for retention settings. */
 const struct request *compactor_add_retention(const struct node *n, const struct request *r,
                                               struct request *out);

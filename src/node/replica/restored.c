@@ -47,7 +47,8 @@ static bool parse_address(struct span url, struct tcp_address *out)
     return tcp_parse(text, out, NULL) == ERR_OK;
 }
 
-/* Ignores the URL scheme, which etcd's flags have and confman's do not need. */
+/* True if both URLs have the same host and port. The scheme is ignored, because etcd's flags
+ * include one and confman's may omit it. */
 static bool same_address(struct span a, struct span b)
 {
     struct tcp_address x, y;

@@ -1,5 +1,5 @@
-/* Tracks whether this member's disk or store is full, and admits writes accordingly. A full member
- * refuses writes that need space, except for a limited amount of those that core/reserve lists. */
+/* Tracks whether this member's disk or store is full. A full member refuses writes that need space,
+ * but still accepts a limited amount of emergency writes (see core/reserve). */
 #include "node/replica/replica_int.h"
 #include "core/reserve/reserve.h"
 
@@ -13,9 +13,10 @@ bool replica_is_out_of_space(const struct node *n)
     return space_of(n)->disk_low || space_of(n)->store_full;
 }
 
-/* True if this follower lets the leader decide whether there is space for a write. It does so for
- * as long as it can write its log. Refusing would not help, because its log receives every write
- * anyway, and only the leader knows whether a quorum has space. */
+/* True if this member is a follower that leaves the space check for writes to the leader. A
+ * follower does so for as long as it can write its log. Refusing writes itself would not save
+ * space, because its log receives every write anyway. Also, only the leader knows whether a quorum
+ * has space. */
 static bool defers_to_leader(const struct node *n)
 {
     const struct space *s = space_of(n);
@@ -23,9 +24,9 @@ static bool defers_to_leader(const struct node *n)
            n->machine.level >= MACHINE_LEVEL_VITALS;
 }
 
-/* The leader also refuses writes when too few members have disk space to form a quorum. Otherwise
- * ordinary writes would use up the log space that those members need for deletes and emergency
- * writes. */
+/* True if this member refuses writes for lack of space. The leader also refuses them when too few
+ * members have disk space to form a quorum. Otherwise ordinary writes would use up the log space
+ * that the full members need for deletes and emergency writes. */
 bool replica_is_too_full_for_writes(const struct node *n)
 {
     return (replica_is_out_of_space(n) || space_of(n)->quorum_low) && !defers_to_leader(n);
@@ -67,10 +68,12 @@ static bool needs_reserve(const struct node *n, int64_t cost)
     return store_space_is_exhausted(n) || exceeds_backend_quota(n, cost);
 }
 
-/* Returns the bytes that a write of size `cost` takes from the reserve, the allowance for emergency
- * writes on a full member. If disk space is low, one log block is added, because even a tiny write
- * may occupy a whole block. The reserve is sized for half of a full log segment, so the charge is
- * scaled up if the preallocated segment is smaller than that. */
+/* Returns how many bytes a write of size `cost` counts against the space reserve, which a full
+ * member keeps for emergency writes.
+ *
+ * If disk space is low, the charge is higher than `cost`. One log block is added, because even a
+ * tiny write may occupy a whole block. Also, the reserve's size assumes that half a log segment is
+ * preallocated. If less is, the charge is scaled up in proportion. */
 static int64_t charge_of(const struct node *n, int64_t cost)
 {
     const struct replica *r = n->state.replica;
@@ -109,8 +112,8 @@ enum err store_space_admit_write(struct node *n, const struct request *r)
     return replica_is_too_full_for_writes(n) ? ERR_NOSPACE : ERR_OK;
 }
 
-/* Credits the emergency reserve with the space that deletes and compaction have freed in the store.
- * Nothing is credited while the disk is full, because they free no log space. */
+/* Adds back to the emergency reserve the space that deletes and compaction have freed in the store.
+ * Nothing is added while the disk is full, because neither of them frees log space. */
 static void refill_reserve(struct node *n)
 {
     struct space *s = space_of(n);
@@ -127,8 +130,9 @@ void store_space_charge_reserve(struct node *n, const struct request *r)
     int64_t cost = request_cost(r);
     if (!cost || !needs_reserve(n, cost) || !store_space_get_reserve_class(n, r).class)
         return;
-    /* Record the store's size before the first write that uses the reserve. Otherwise the next
-     * periodic check would include this write in the baseline size. */
+    /* Record the store's size before the first write that uses the space reserve. Use of the
+     * reserve is measured from this size, so recording it only at the next periodic check would
+     * leave this write uncounted. */
     if (!space_of(n)->was_needed)
         refill_reserve(n);
     space_of(n)->reserve_used_bytes += charge_of(n, cost);

@@ -12,13 +12,14 @@ void replica_on_joined(struct node *n, uint64_t cluster, uint64_t member)
     n->header.member_id = member;
 }
 
-/* True if this member must believe peer `id`, which says that this member was removed or replaced.
- * The peer might belong to another cluster, because two clusters restored from one backup have the
- * same ids.
+/* True if this member must accept the report of peer `id` that this member was removed or replaced.
+ * Such a report can be wrong: two clusters restored from one backup have the same ids, so the peer
+ * might belong to the other one.
  *
- * If the membership does not list our data directory's ID, any peer is believed, so that empty
- * members cannot outvote the last member that has the data. Otherwise a majority must agree. For a
- * removal, one peer whose own directory ID is listed is also enough. */
+ * Normally a majority of members must make the report. One peer is enough in two cases. The first
+ * is that the membership does not list our data directory's ID; members with empty directories must
+ * not outvote the last member that has the data. The second is a removal, reported by a peer whose
+ * directory ID is listed. */
 static bool must_yield(const struct node *n, uint64_t id, unsigned reason)
 {
     const struct member *self = cluster_find_member(n, n->header.member_id);
@@ -107,9 +108,9 @@ static bool open_storage(struct node *n, uint64_t cluster, uint64_t member)
 {
     char why[STORAGE_WHY_MAX];
     struct replica *r = n->state.replica;
-    /* Start with small log segments only on a standalone server that is not held at an older
-     * cluster version. Such a server moves to the newest version at once. Older releases cannot
-     * append to a log with small segments. */
+    /* Older releases cannot append to a log with small segments. So use them only on a standalone
+     * server that is not held at an older cluster version, because such a server moves to the
+     * newest version at once. */
     bool small = !n->params.join[0] && !n->params.initial_cluster[0] && !n->params.hold_level;
     struct storage_options o = { .dir = n->params.data_dir,
                                  .cluster = cluster,
@@ -126,7 +127,8 @@ static bool open_storage(struct node *n, uint64_t cluster, uint64_t member)
     return true;
 }
 
-/* Continues establish_identity for --auto-join. self is this member's id in a new cluster. */
+/* The --auto-join case of establish_identity. `self` is the id that this member gets if the cluster
+ * is new. */
 static bool auto_join(struct node *n, const struct raft_member *members, size_t *count,
                       uint64_t cluster, uint64_t self, bool exists)
 {
@@ -241,8 +243,8 @@ bool replica_connect_peers(struct node *n)
     char why[PEERS_WHY_MAX];
     size_t count;
     const struct raft_member *members = raft_members(n->state.replica->raft, &count);
-    /* A member added by --auto-join keeps using its address from --initial-cluster until it appears
-     * in the membership. */
+    /* Take our peer URL from the membership. A member that was added by --auto-join may not be
+     * listed there yet, and then keeps its URL from --initial-cluster. */
     if (!n->params.auto_join || cluster_find_member(n, n->header.member_id))
         find_peer_url(n, members, count, n->header.member_id);
     if (n->state.replica->cluster.alone && !n->params.listen_peers[0])

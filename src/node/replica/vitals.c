@@ -5,13 +5,15 @@
 #include "node/replica/peers.h"
 
 enum {
-    ROUND_TRIP_MS_MAX = 4000, /* a slower reply measures the sender's clock too imprecisely */
+    /* Maximum round trip for comparing clocks; a slower reply is too imprecise. */
+    ROUND_TRIP_MS_MAX = 4000,
     ASK_AGAIN_MS = 50,
     FITNESS_VALID_MS = 3500,
     HAND_OVER_RETRY_MS = 5000,
 };
 
-/* From best to worst. The numbers are part of the peer protocol. */
+/* How suitable a member is as the leader, from best to worst. The numbers are part of the peer
+ * protocol. */
 enum fitness { FIT, UNFIT_CLOCK, UNFIT_STORE, UNFIT_DISK_LOW, UNFIT_DISK_FULL, UNFIT_STALLED };
 
 static struct vitals *vitals_of(const struct node *n)
@@ -156,9 +158,9 @@ bool replica_full_disks_prevent_quorum(const struct node *n)
     return low && voters - low - down <= voters / 2;
 }
 
-/* Returns how suitable a member is as the leader (enum fitness). A member of an older release does
- * not report its fitness. It is ranked as UNFIT_DISK_LOW, so that it replaces only a leader that
- * cannot write its log at all. */
+/* Returns how suitable a member is as the leader (enum fitness). A member of an older release
+ * reports nothing and counts as UNFIT_DISK_LOW. It is thus chosen only if the current leader cannot
+ * write its log at all. */
 static unsigned fitness_of(const struct node *n, uint64_t id)
 {
     const struct member_vitals *v = answer_of(n, id, FITNESS_VALID_MS);
@@ -169,7 +171,8 @@ static unsigned fitness_of(const struct node *n, uint64_t id)
     return v ? v->fitness : UNFIT_STALLED;
 }
 
-/* Returns the fittest voter that is fitter than `own`, or 0. The longest log breaks a tie. */
+/* Returns the id of the voter that is most fit to lead, or 0 if none is better than this member's
+ * fitness `own`. On a tie, the voter with the longest log wins. */
 static uint64_t choose_fitter_member(const struct node *n, enum fitness own)
 {
     const struct cluster *c = &n->state.replica->cluster;
@@ -208,9 +211,10 @@ const char *replica_unfit_leader_reason(const struct node *n, uint64_t id)
     return v->fitness == UNFIT_STALLED ? "it is stalled" : "its disk is full";
 }
 
-/* Transfers leadership if this leader is unfit and another member is strictly fitter, which rules
- * out cycles. The leader first waits one tick, so that the members' reports are newer than its own
- * problem. A full store causes no transfer, because all members hold the same data. */
+/* Transfers leadership if this leader is unfit and another member is fitter. Equal fitness is not
+ * enough, so leadership cannot circulate forever. The leader first waits one tick, so that the
+ * other members' reports date from after its own problem began. A full store causes no transfer,
+ * because all members hold the same data. */
 static void hand_over_if_unfit(struct node *n)
 {
     struct vitals *s = vitals_of(n);
@@ -299,8 +303,8 @@ void member_health_tick(struct node *n)
     ask_all(n);
 }
 
-/* While it is unknown whether this member's clock can be trusted, as after startup, compares clocks
- * with the other members without waiting for the next tick. */
+/* Compares clocks with the other members at once, instead of at the next tick, if we do not yet
+ * know whether our clock can be trusted. That is the case after startup. */
 void member_health_on_iteration(struct node *n)
 {
     if (replica_clock_state(n) != CLOCK_UNKNOWN || !replica_leader_id(n) ||

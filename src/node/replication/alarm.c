@@ -109,8 +109,8 @@ static bool recent(const struct region *r, int64_t at_ms)
 static void check_health(struct region *r, struct span name, const struct verdict *v)
 {
     const struct regions *regions = r->n->machine.regions;
-    /* Raise no health alarm about our own region if it was removed from the federation. The alarm
-     * tells the operator that the problem will pass, which would be untrue. */
+    /* Raise no health alarm about our own region if it was removed from the federation. The alarm's
+     * text calls the problem temporary, but a removal is permanent. */
     bool removed = regions_removal_reason(regions) && span_equal(name, regions_local_name(regions));
     if (v->served && v->standing.health != REGION_IS_UP && !removed)
         alarms_raise(r, v->standing.health == REGION_IS_DRAINING ? TROUBLE_DRAINED : TROUBLE_HEALTH,
@@ -125,15 +125,15 @@ static void raise_seal_alarm(struct region *r, const struct remote *x)
     struct span self = regions_local_name(r->n->machine.regions);
     if (seal_is_unsealed(r->n))
         alarms_raise(r, TROUBLE_SEAL, x->name, "%s has another seal key", x->channel.name);
-    /* This member is sealed, so only the leader raises the alarm. A sealed follower cannot tell
+    /* A sealed member raises the alarm only if it is the leader. A sealed follower cannot tell
      * which of the two regions has the wrong key. */
     else if (replica_is_leader(r->n))
         alarms_raise(r, TROUBLE_SEAL, self,
                      "The leader of %.*s is sealed: it lacks the current seal key", SPAN_ARG(self));
 }
 
-/* Raises an alarm if only the inbound connection from a region works. Heartbeats arrive in both
- * directions, but records arrive only on the connection that we dialed. */
+/* Raises an alarm if a region can connect to us, but we cannot connect to it. Its heartbeats still
+ * arrive then, but its records do not, because they use only the connection that we dial. */
 static void check_outbound(struct region *r, const struct remote *x)
 {
     const struct channel *c = &x->channel;

@@ -17,8 +17,9 @@ struct region_inquiry {
     void *context;
 };
 
-/* Returns the highest record number of the writer `origin` that any region other than `lost` is
- * known to have. Regions whose history has diverged are ignored, because their records differ. */
+/* Returns the highest record number of the writer `origin` that is known to have reached a region
+ * other than `lost`. Regions whose history has diverged are ignored, because they have different
+ * records under the same numbers. */
 static uint64_t highest_elsewhere(const struct region *r, struct span lost, uint32_t group,
                                   uint64_t origin)
 {

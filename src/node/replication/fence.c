@@ -1,7 +1,7 @@
-/* Protects against clock skew. A leader whose clock disagrees with a majority of its followers and
- * the other regions transfers leadership, or refuses writes to shared keys. The peers' clocks are
- * stored relative to our monotonic clock, so the very next write notices a jump of our wall
- * clock. */
+/* Protects against clock skew. The leader compares its wall clock with those of its followers and
+ * the other regions. If a majority disagrees, it transfers leadership or refuses writes to shared
+ * keys. The peers' clocks are stored as offsets from our monotonic clock, so that a jump of our
+ * wall clock is detected at the very next write. */
 #include "node/replication/replication_int.h"
 
 enum {
@@ -30,8 +30,8 @@ int64_t clock_skew_to_peer_ms(const struct region *r, const struct channel *c)
     return c->clock_ms ? c->clock_base_ms - own_base_ms(r) : 0;
 }
 
-/* True if the peer's clock counts. Each member of this cluster and each other region has one
- * vote. */
+/* True if this peer takes part in the vote on whether our wall clock is correct. Each member of
+ * this cluster and each other region has one vote. */
 static bool has_vote(const struct region *r, const struct channel *c)
 {
     return (c->remote || c->member) && c->up && c->clock_ms &&

@@ -1,9 +1,9 @@
-/* Tests the damping of region health. */
+/* Tests how a region's reported health is smoothed over time. */
 #include "node/replication/replication_int.h"
 #include "base/test.h"
 
-/* Feeds one observation per second, given as letters. Returns true if the results are as
- * expected. */
+/* Passes one health observation per second to region_health_update. Returns true if the resulting
+ * states match `expected`. Both strings have one letter per state (see `letters`). */
 static bool follows(const char *findings, const char *expected)
 {
     static const char letters[] = "ugrnd"; /* up, degraded, recovering, draining, down */

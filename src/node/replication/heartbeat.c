@@ -1,13 +1,15 @@
-/* Sends and receives what both ends of a connection exchange periodically: clock, state, version
- * vectors and the region table.
+/* Sends and receives the heartbeats between regions, which carry the clock, state, version vectors
+ * and region table.
  *
- * A member that has lost contact with its leader reports that, and does not represent its
- * region. */
+ * A member that has lost contact with its leader says so in its heartbeat. Its heartbeats are then
+ * not taken as the state of its region. */
 #include "node/replication/replication_int.h"
 
 enum {
-    CLOCK_ROUND_TRIP_MS_MAX = 1000, /* a slower heartbeat measures the clock too imprecisely */
-    BEHIND_MS_MAX = 60000, /* after this long, a restarted region gets traffic even if it lags */
+    /* Maximum round trip for measuring a peer's clock; a slower heartbeat is too imprecise. */
+    CLOCK_ROUND_TRIP_MS_MAX = 1000,
+    /* After a restart, a region that has lagged for this long gets client traffic anyway. */
+    BEHIND_MS_MAX = 60000,
     PREFERRED_MS = 3 * HEARTBEAT_MS,
 };
 
@@ -25,8 +27,8 @@ uint64_t region_local_staleness_ms(struct node *n)
     return (uint64_t)(replaying ? REGION_NEVER_MS : replica_staleness_ms(n));
 }
 
-/* After a restart: true while writes that other regions made in the meantime may still be
- * arriving. */
+/* True if this member has restarted and may still be receiving the writes that other regions made
+ * while it was down. */
 static bool is_behind(const struct region *r)
 {
     for (size_t i = 0; !r->verdict.served && i < r->remotes.n; i++) {
@@ -161,9 +163,9 @@ void region_heartbeat_send(struct region *r, struct channel *c)
 
 /* ---- receiving ---- */
 
-/* Returns the region whose state this connection's heartbeats describe, or NULL if they are to be
- * ignored. Our outbound connection is preferred, so that a region does not appear to flip between
- * the states of its members. */
+/* Returns the region whose state is taken from this connection's heartbeats, or NULL if they are to
+ * be ignored. Inbound connections are ignored while our outbound one works. Otherwise the region's
+ * state would flip between the reports of its different members. */
 static struct remote *represented_region(const struct region *r, const struct channel *c)
 {
     struct remote *x = c->member ? NULL : remote_region_find(r, span_text(c->name));
@@ -188,9 +190,9 @@ static bool measure_clock(struct region *r, struct channel *c, const struct feed
     return true;
 }
 
-/* True if the cluster at a region's address has no region table, which means that it has lost its
- * data and does not represent the region. The error is reported only after a delay, because a newly
- * added region gets the table slightly later than the others. */
+/* True if the cluster at a region's address has no region table. Such a cluster has lost its data,
+ * and must not be taken for the region. This is reported as an error only after a delay, because a
+ * newly added region also has no table for a moment. */
 static bool is_empty_cluster(const struct region *r, struct channel *c,
                              const struct feed_heartbeat *h)
 {

@@ -18,12 +18,14 @@
 #include "core/txn/txn.h"
 
 enum {
-    HOME_LEASE_MS = 2500, /* below REGION_AWAY_MS, the shortest silence that leads to a takeover */
+    /* Must be below REGION_AWAY_MS, the shortest silence after which another region can take
+     * over. */
+    HOME_LEASE_MS = 2500,
     /* How long a new home region waits before writing. It exceeds HOME_LEASE_MS to allow for clock
      * drift. */
     SETTLE_MS = 3000,
-    /* A lease that is missing for less than this only delays writes, and does not affect the
-     * region's health. */
+    /* The home lease counts as lost after it has been missing for this long. A shorter gap only
+     * delays writes, and does not affect the region's health. */
     LOST_AFTER_MS = 2000,
     FENCED_REGIONS_MIN = 3,
     FIRST_CONTACT_MS = 2000, /* how long a member that starts waits for silent regions */
@@ -63,8 +65,9 @@ static bool failover_is_recorded(const struct region *r)
     return kv_get(r->n->machine.kv, keys_prefix(KEYS_FAILOVER), 0) != NULL;
 }
 
-/* On the leader, stores the failover settings that the other regions last reported. A home region
- * that restarts during a partition cannot ask for them. */
+/* Records in the store whether any region uses automatic failover. Runs on the leader. A home
+ * region that restarts during a partition needs this flag, because it cannot ask the other
+ * regions. */
 void home_lease_store_auto_failover_flag(struct region *r)
 {
     const struct region_table *table = region_active_table(r);
@@ -137,7 +140,7 @@ static void follow_homes(struct region *r)
     r->heartbeat_ms = 0;
 }
 
-/* Counts this region, and the others whose confirmation is valid at at_ms. */
+/* Returns how many regions confirm our home lease at the time `at_ms`, including this region. */
 static size_t count_confirmations(const struct region *r, int64_t at_ms)
 {
     const struct region_table *t = region_active_table(r);
@@ -235,8 +238,8 @@ void home_lease_on_grant(struct region *r, const struct channel *c, const struct
         g->sent_ms > (uint64_t)now)
         return;
     int64_t until_ms = (int64_t)g->sent_ms - (int64_t)g->age_ms + HOME_LEASE_MS;
-    /* A confirmation that expired in transit allows no write. Storing it would make the lease look
-     * recently held, so a home behind slow links would never report that it is fenced. */
+    /* Ignore a lease confirmation that expired in transit. Storing it would make the lease look
+     * recently held, so a home region behind slow links would never report that it cannot write. */
     if (until_ms <= now)
         return;
     if (until_ms > x->confirmed_until_ms)

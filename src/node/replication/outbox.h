@@ -8,8 +8,8 @@
 #include "core/region/region.h"
 #include "node/replication/spool.h"
 
-/* The outbox keeps the cumulative hash of each record this many times longer than the record
- * itself, and at least until all regions have the record. */
+/* The outbox keeps each record's cumulative hash for this multiple of the record's own retention
+ * time, and at least until all regions have the record. */
 enum { OUTBOX_CHAINS_LONGER = 10 };
 
 struct outbox_stream {
@@ -20,7 +20,8 @@ struct outbox_stream {
 };
 
 struct outbox {
-    struct spool_dir dir; /* filled in by the owner */
+    /* The directory of the spool files; the code that opens the outbox must fill it in. */
+    struct spool_dir dir;
     VEC(struct outbox_stream) streams;
 };
 
@@ -32,8 +33,8 @@ void outbox_recover(struct outbox *o, const struct region_state *state);
 void outbox_close(struct outbox *o); /* syncs, and waits for the worker */
 
 void outbox_append(struct outbox *o, const struct region_written *w, int64_t wall_ms);
-/* Drops the records that `state` has not applied according to its version vectors, or all records
- * if `state` is NULL. */
+/* Drops the records that are newer than the version vectors of `state`. Drops all records if
+ * `state` is NULL. */
 void outbox_truncate_to_applied(struct outbox *o, const struct region_state *state);
 void outbox_sync(struct outbox *o);
 

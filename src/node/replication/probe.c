@@ -1,6 +1,6 @@
 /* Tests whether a cluster that is not yet a region is reachable, by sending a HELLO frame without a
- * federation id. The peer always refuses this frame, but only after the mutual TLS handshake has
- * succeeded. Nothing changes on either side. */
+ * federation id. The peer always refuses this frame, so nothing changes on either side. But
+ * receiving the refusal proves that the mutual TLS handshake has succeeded. */
 #include "node/replication/replication_int.h"
 
 enum {

@@ -1,9 +1,10 @@
 /* Receives replication streams on the leader, with one subscription for each stream that another
  * region writes.
  *
- * Records wait here, limited by the flow-control credit, until their dependencies are in the log.
- * The state machine checks each record again; if it rejects one, all streams restart from the
- * applied vectors. core/region/relay.h chooses the source of each stream. */
+ * A received record is queued here until the records that it depends on are in the log. Flow
+ * control limits the queue. The state machine checks each record again; if it rejects one, all
+ * streams restart after their last applied record. core/region/relay.h chooses the source of each
+ * stream. */
 #include "core/region/relay.h"
 #include "core/reserve/reserve.h"
 #include "node/replication/replication_int.h"
@@ -19,23 +20,30 @@ enum {
 
 struct stream_receiver {
     uint32_t group;
-    uint64_t origin, last; /* last: the final record number if the writer id is retired */
+    /* The stream's writer id and, if that id is retired, the number of its final record. */
+    uint64_t origin, last;
     struct remote *source;
     uint64_t id;
-    /* The received records that are not proposed yet, from offset `head` on. Each is stored as the
-     * cumulative hash of all earlier records, then its length, then its bytes. */
+    /* The received records that are not proposed yet, starting at offset `head`. Each entry has
+     * three parts: the cumulative hash of all earlier records, the record's length, and its
+     * bytes. */
     struct buf queue;
     size_t head;
-    uint64_t logged, received, chain; /* chain: the hash after the last received record */
+    /* Numbers of the last record proposed and the last one received; `chain` is the cumulative hash
+     * of all received records. */
+    uint64_t logged, received, chain;
     /* `credit` is the flow-control window; `granted` is how many bytes the source may still
      * send. */
     int64_t credit, granted;
-    /* Used while this member is out of space: the number of the last queued record examined, and of
-     * the last one that holds an emergency write (core/reserve). */
+    /* Record numbers, used while this member is out of space. `examined` is the last queued record
+     * that was searched for an emergency write (core/reserve). `emergency` is the last one that
+     * holds such a write. */
     uint64_t examined, emergency;
     struct region_relay relay;
     enum alarm_kind trouble;
-    uint64_t trouble_number; /* the op kind, epoch or timestamp that blocks the stream */
+    /* Detail for `trouble`: the operation kind, epoch or timestamp of the record that blocks the
+     * stream. */
+    uint64_t trouble_number;
 };
 
 static struct stream_receiver *find_receiver(const struct region *r, uint32_t group,
@@ -261,10 +269,10 @@ static bool pause_for(struct stream_receiver *in, enum alarm_kind trouble, uint6
     return false;
 }
 
-/* True if there is space to propose received records. A full region still accepts emergency writes
- * (core/reserve), but records cannot be skipped and may depend on other streams. So it accepts
- * records of all streams until the last queued emergency write is in the log, up to RESERVE_BYTES
- * in total. */
+/* True if there is space to propose records received from other regions. A full region must still
+ * accept emergency writes (core/reserve). It cannot apply only those, because records cannot be
+ * skipped and may depend on other streams. So it accepts all records, up to RESERVE_BYTES in total,
+ * until the last queued emergency write is in the log. */
 static bool has_space(const struct region *r)
 {
     const struct intakes *all = &r->intakes;
@@ -403,7 +411,8 @@ static bool propose_queued(struct region *r, struct stream_receiver *in)
     return in->logged > before;
 }
 
-/* A record of one stream may unblock another stream, so this loops until none makes progress. */
+/* Proposes the queued records of all streams. It loops until no stream makes progress, because a
+ * record of one stream may unblock another stream. */
 void receivers_propose_records(struct region *r)
 {
     struct intakes *all = &r->intakes;

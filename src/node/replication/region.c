@@ -39,9 +39,9 @@ enum err region_propose_with_cluster_id(struct region *r, struct region_command 
         c.number = region_sync_find_groups_that_may_fork(r->sync, c.bytes);
     c.cluster = r->n->header.cluster_id;
     c.proof = secrets_seal_key_fingerprint(r->n, federation);
-    /* `proof` is a fingerprint of the seal key; 0 means "unknown" and passes every check. A joining
-     * cluster without a seal key uses 1 instead, which matches no key, so that regions with a seal
-     * key refuse it. */
+    /* `proof` is the seal key's fingerprint. It is 0 without a seal key, which means "unknown" and
+     * passes every check. A joining cluster without a seal key must be refused by regions that have
+     * one, so it uses 1, which matches no key. */
     if (!c.proof && c.kind == REGION_DO_GOSSIP && !region_active_table(r))
         c.proof = 1;
     return region_propose_command(r, &c, t);
@@ -60,7 +60,8 @@ static void sync_replied(struct waiter *t, const struct reply *reply)
     if (!r->term)
         return;
     region_sync_on_applied(r->sync);
-    /* Continue at once only after a success. A failed command is retried at the next tick. */
+    /* Run the next sync step at once only if the command succeeded. A failed command is retried at
+     * the next tick. */
     r->sync_due |= reply->err == ERR_OK;
     region_schedule_work(r, 0);
 }
@@ -225,9 +226,10 @@ static bool is_low_on_space(const struct node *n)
  * MACHINE_LEVEL_RECOVERY on, the values that the comparison needs are also saved outside the
  * history.
  *
- * Checking the applied state is enough once the leader has applied all entries of earlier terms. A
- * leader proposes the steps of a comparison only after it has applied the comparison's start, so no
- * steps of an unknown comparison can precede the compaction in the log. */
+ * The check looks only at the applied state, and not at pending log entries. That is safe once the
+ * leader has applied all entries of earlier terms. A leader proposes a comparison's steps only
+ * after applying its start, so every pending step belongs to a comparison that the applied state
+ * already shows. */
 static enum err admit_compaction(struct node *n, int64_t revision)
 {
     if (revision > kv_revision(n->machine.kv) && replica_is_leader(n) &&

@@ -2,8 +2,9 @@
 #include "node/replication/replication_int.h"
 
 enum {
-    /* How long to keep connecting to a removed region that has not learned of its removal. If the
-     * two regions have removed each other, only this connection can detect the split. */
+    /* How long to keep connecting to a removed region that does not know that it was removed. If it
+     * has also removed us, the federation is split in two, and only this connection can detect
+     * that. */
     FORMER_MS = 7 * 24 * 3600 * 1000,
     /* How long to stay connected to a region that knows it was removed, so that the response to its
      * removal request can be delivered. */

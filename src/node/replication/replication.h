@@ -1,9 +1,10 @@
 /* replication: connects this cluster to the other regions of its federation.
  *
- * Every member keeps an outbox of applied records, serves it to other regions, and holds one
- * connection to each of them for heartbeats and forwarded requests. The leader also subscribes to
- * their streams, appends the received records to the log, and drives table changes, comparisons and
- * recovery. The meaning of records and tables is defined in core/region.
+ * Every member keeps an outbox of applied records and serves it to other regions. It also holds one
+ * connection to each region, for heartbeats and forwarded requests. The leader subscribes to the
+ * other regions' streams and appends the received records to the log. It also drives changes of the
+ * region table, anti-entropy and recovery. core/region defines the meaning of records and of the
+ * table.
  *
  * A cluster without a region table only listens for the first connection from another region. */
 #pragma once
@@ -60,14 +61,14 @@ enum region_health {
 };
 struct region_health_status {
     enum region_health health;
-    const char *reason; /* a string constant */
+    const char *reason; /* why the region has this health; a string constant */
 };
 struct region_health_status region_health_status(const struct node *n, struct span name);
 const char *region_health_name(enum region_health health);
 
-/* Whether this region may write the keys of which it is the home region. It needs a lease only with
- * automatic failover and at least three regions. Otherwise it may always write, except just after
- * startup. See home_lease.c. */
+/* Says whether this region may currently write the keys whose home it is. With automatic failover
+ * and at least three regions, it needs a lease for that. Otherwise it may always write, except just
+ * after startup. See home_lease.c. */
 enum region_lease {
     REGION_LEASE_HELD,
     REGION_LEASE_AWAITED, /* the lease is not held, but is expected within seconds */
@@ -77,9 +78,9 @@ enum region_lease region_home_lease_state(const struct node *n);
 
 /* ---- GLOBAL_QUORUM requests, on any member ---- */
 
-/* The region_quorum_request functions run the cross-region quorum protocol (core/region/quorum.h)
- * for one request. They pass each step that needs action to this callback, but never from inside
- * one of those functions. */
+/* The callback of the region_quorum_request functions, which run the cross-region quorum protocol
+ * (core/region/quorum.h) for one request. It is called for each step that the caller must act on,
+ * and never from inside one of those functions. */
 typedef void region_quorum_callback(void *context, enum region_quorum_step step);
 struct region_rounds;
 struct region_rounds *region_quorum_request_open(struct node *n, uint32_t group,
@@ -87,7 +88,8 @@ struct region_rounds *region_quorum_request_open(struct node *n, uint32_t group,
                                                  region_quorum_callback *next, void *context);
 void region_quorum_request_on_executed(struct node *n, struct region_rounds *q);
 void region_quorum_request_close(struct node *n, struct region_rounds *q);
-/* True if this region, the home of `key`, may lack GLOBAL_QUORUM writes of an earlier home. */
+/* True if this region, the home of `key`, may be missing GLOBAL_QUORUM writes that were made in the
+ * key's previous home region. */
 bool region_may_lack_quorum_writes(const struct node *n, struct span key);
 
 /* ---- forwarded requests, on any member ---- */
@@ -96,18 +98,18 @@ bool region_may_lack_quorum_writes(const struct node *n, struct span key);
  * means that nothing was sent; ERR_TIMEOUT means that the outcome is unknown. */
 typedef void region_forward_callback(void *context, enum err e, const struct feed_answer *a);
 struct region_forwarding;
-/* Sends a request to a member of the named region. The local region's name selects its leader, and
- * an empty name selects this member. The request is copied and assigned an id. `done` is called
- * once, never from inside this call.
+/* Sends a request to a member of the named region. If that is the local region, the request goes to
+ * its leader; if the name is empty, it runs on this member. The request is copied and assigned an
+ * id. `done` is called once, never from inside this call.
  *
  * If the direct link is down, a third region relays the request. The relay must belong to all
- * replication groups in `groups` (a bit mask of table indexes), so that data stays within the
- * regions that share it. */
+ * replication groups in `groups` (a bit mask of indexes in the region table), so that data stays
+ * within the regions that share it. */
 struct region_forwarding *region_forward_request(struct node *n, struct span region,
                                                  uint32_t groups, const struct feed_request *r,
                                                  int64_t timeout_ms, region_forward_callback *done,
                                                  void *context);
-/* The request's callback will not be called. */
+/* Cancels a forwarded request. Its callback will not be called. */
 void region_forward_cancel(struct node *n, struct region_forwarding *f);
 
 /* The destination of a response. It is a plain value, so it may outlive the connection. */
@@ -123,7 +125,7 @@ struct region_hooks {
      * table may have changed. */
     void (*advanced)(struct node *n);
 };
-/* Call from a subsystem's open function. */
+/* Installs the hooks. Call it from a subsystem's open function. */
 void region_set_hooks(struct node *n, const struct region_hooks *hooks);
 void region_send_response(struct node *n, struct region_caller caller, const struct feed_answer *a);
 
@@ -141,18 +143,19 @@ enum region_task_kind {
      * new records have corrected timestamps and a new writer id. */
     REGION_TASK_RESTAMP,
     REGION_TASK_DRILL, /* cuts this region off for drill_ms, and returns a report */
-    /* Rejoins after a drain, removal or split brain. `region` optionally names the side to
-     * follow. */
+    /* Rejoins the federation after a drain, removal or split brain. `region` optionally names a
+     * region on the side of the split to join. */
     REGION_TASK_REJOIN,
 };
 
 struct region_task {
     enum region_task_kind kind;
-    /* When creating a federation, its id and missing URLs are filled in. */
+    /* The change to the region table. If it creates a federation, the task fills in the
+     * federation's id and any missing URLs. */
     struct region_change change;
     struct span prefix, region;
     bool force;
-    bool dry_run; /* for adding a region */
+    bool dry_run; /* only preview the change; used when adding a region */
     int64_t drill_ms;
     /* after this time the task reports ERR_REGION_WAITING, but the work continues */
     int64_t timeout_ms;
@@ -169,18 +172,21 @@ struct region_result {
 };
 typedef void region_task_callback(void *context, const struct region_result *result);
 struct region_task_run;
-/* Starts a copy of the task. `done` is called once, never from inside this call. Fails with
- * ERR_NO_LEADER on a follower, unless the task creates a federation. A graceful move of a home must
- * run in the current home region, and a forced move in the new one. */
+/* Starts an operator task; the task struct is copied. `done` is called once, never from inside this
+ * call. Fails with ERR_NO_LEADER on a follower, unless the task creates a federation. A task that
+ * moves a prefix's home must run in the current home region, or in the new one if the move is
+ * forced. */
 struct region_task_run *region_admin_task_start(struct node *n, const struct region_task *task,
                                                 region_task_callback *done, void *context);
-/* The task's callback will not be called. */
+/* Cancels the task's callback, which will then not be called. */
 void region_admin_task_cancel(struct node *n, struct region_task_run *r);
-/* Stops the task before its next step. Its callback runs once its last proposed command has been
- * applied. The result does not show whether the change was made. */
+/* Stops the task before its next step. The task's callback runs once the last command that it
+ * proposed has been applied. The result that the callback gets does not say whether the task's
+ * change took effect. */
 void region_admin_task_stop(struct node *n, struct region_task_run *r);
-/* Predicts the task's error, using only checks that any member can make. `here` is true if this
- * region would run the task. *detail is a sentence for the operator, or NULL. */
+/* Checks whether the task would be refused, without running it. Uses only checks that any member
+ * can make. `here` is true if this region would run the task. *detail receives an explanation for
+ * the operator, or NULL. */
 enum err region_admin_task_validate(struct node *n, const struct region_task *task, bool here,
                                     struct arena *arena, const char **detail) MUST_CHECK;
 
@@ -227,15 +233,15 @@ struct region_exposed_write { /* One write that has not been replicated to any o
 };
 
 struct region_exposure {
-    enum err err;     /* ERR_REGION_NONE, ERR_REGION_UNKNOWN */
+    enum err err;     /* ERR_OK, ERR_REGION_NONE or ERR_REGION_UNKNOWN */
     uint64_t records; /* number of transactions that no other region is known to have */
-    /* If `records` refers to another region: the time since that region's last heartbeat. */
+    /* If the report is about another region: the time since that region's last heartbeat. */
     int64_t age_ms;
     /* The writes that no other region has, oldest first. Only a region's own members can list
      * them. */
     const struct region_exposed_write *writes;
     size_t n_writes;
-    bool complete; /* true if `writes` lists all of them */
+    bool complete; /* true if `writes` lists every unreplicated write */
 };
 typedef void region_exposure_callback(void *context, const struct region_exposure *x);
 struct region_inquiry;
@@ -245,13 +251,12 @@ struct region_inquiry *region_find_unreplicated_writes(struct node *n, struct sp
                                                        size_t writes_max,
                                                        region_exposure_callback *done,
                                                        void *context);
-void region_cancel_unreplicated_query(struct node *n,
-                                      /* The inquiry's callback will not be called. */
-                                      struct region_inquiry *q);
+/* Cancels the inquiry. Its callback will not be called. */
+void region_cancel_unreplicated_query(struct node *n, struct region_inquiry *q);
 
-/* Writes a replicated marker that says that the conflict stored under the key `name` is resolved.
- * If this region is later restored from a backup that still has the conflict, the marker causes it
- * to be deleted again. `has_result` is false if another region may have restored the value, so
- * that the key may still be unchanged here. */
+/* Writes a replicated marker that records that the conflict stored under the key `name` is
+ * resolved. If a restore from backup later brings the conflict back, it is then deleted again. Pass
+ * false for `has_result` if the key may not have its resolved value in this region yet, because
+ * another region did the restore. */
 void region_replicate_conflict_resolution(struct node *n, struct span name,
                                           const struct region_conflict *c, bool has_result);

@@ -55,8 +55,8 @@ struct channel {
     uint8_t fault; /* enum feed_fault */
     uint64_t origin, sent_ms;
     int64_t up_ms, heard_ms, fresh_ms;
-    /* Set while this cluster is on standby, if the peer reports that it has not heard from an
-     * active cluster of our region for REGION_AWAY_MS. */
+    /* True if the peer reports that it has not heard from an active cluster of our region for
+     * REGION_AWAY_MS. Only used while this cluster is on standby. */
     bool misses_us;
     /* Since when the peer has been reporting contact with another cluster that claims to be our
      * region; 0 if it reports none. Used while this cluster is on standby. */
@@ -68,18 +68,18 @@ struct channel {
     struct buf word;       /* the last gossip message with the peer's region table */
     enum err word_err;
     bool word_due; /* the received gossip message has not been evaluated yet */
-    /* The value of regions_change_counter, plus 1, when we last sent our region table on this
-     * connection; 0 if we have not sent it. It keeps an unchanged table from being sent again. */
+    /* Identifies the region table that we last sent on this connection, so that it is not sent
+     * again. The value is regions_change_counter + 1 at that time, or 0 if no table was sent. */
     uint64_t word_sent;
     VEC(struct stream_sender) supplies;
     struct region_source *source;
     bool source_due;
 };
 
-/* Another region's replication progress in one group. */
-/* With these values, the oldest sample in `written` is at least 10 s old. */
+/* With these values, the oldest sample in progress.written is at least 10 s old. */
 enum { WRITTEN_SAMPLES = 3, WRITTEN_SAMPLE_MS = 5000 };
 
+/* Another region's replication progress in one group. */
 struct progress {
     uint32_t group;
     struct region_vector has;
@@ -111,19 +111,20 @@ struct remote {
     char url[REGION_URL_MAX + 1];
     size_t next_url;
     int64_t heard_ms; /* last heartbeat; initially when we began connecting */
-    /* When a heartbeat last arrived on the connection that we dialed. It is also reset when a
-     * silent region is heard again. It is used to detect a link that works in only one
+    /* When a heartbeat last arrived on our outgoing connection, or when contact with the region
+     * resumed after a silence. If this time falls far behind heard_ms, the link works in only one
      * direction. */
     int64_t reached_ms;
     int64_t listed_ms;  /* when the table last listed the region */
     int64_t relayed_ms; /* when the region's table was last relayed by a third region, or 0 */
     int64_t compared_ms;
-    /* How many of the region's records reached no other region, and how many were not replicated
-     * before it was removed. data_loss_detect raises an alarm when either count grows. */
+    /* `lost` counts this remote region's records that reached no other region. `left_behind` counts
+     * those that were not replicated before the region was removed. data_loss_detect raises an
+     * alarm when either count grows. */
     uint64_t lost, left_behind;
     bool ever_heard, takes_homes;
-    /* True once we have checked that this remote region has no record written by our region that
-     * this member lacks. Such a record would mean that our disk was rolled back. */
+    /* True once we have checked with this remote region that our disk was not rolled back. After a
+     * rollback, it would have records from our region that this member lacks. */
     bool saw_no_rollback;
     /* When the region's confirmation of our home lease expires (home_lease.c). */
     int64_t confirmed_until_ms;
@@ -132,8 +133,8 @@ struct remote {
     struct verdict verdict;
     unsigned refusal;
     uint64_t epoch, origin;
-    /* Seconds since this remote region last heard from each other region, indexed by position in
-     * its region table. */
+    /* For each other region, the seconds since this remote region last heard from it. The index is
+     * the other region's position in this remote region's table. */
     uint64_t silences_s[REGIONS_MAX];
     VEC(struct progress) groups;
     char error[FEED_TEXT_MAX + 1];
@@ -149,14 +150,17 @@ struct intakes {
     struct proposer proposer;
     VEC(struct stream_receiver *) all;
     size_t logged_bytes; /* proposed, and not yet applied */
-    size_t first;        /* index in `all` of the receiver that proposes first, in round robin */
+    /* Index in `all` of the receiver that proposes its records first; rotates for fairness. */
+    size_t first;
     size_t reserve_used_bytes; /* bytes proposed since this member ran out of space */
     bool stale; /* resubscribe from the last applied records once no proposal is in flight */
     int64_t not_before_ms;
 };
 
 struct fence {
-    bool known; /* enough peer clocks are known that they could outvote the local clock */
+    /* True if we know the clocks of enough peers to form a majority without our own; the limits
+     * below are then valid. */
+    bool known;
     /* Lower limit for the offset between our wall clock and our monotonic clock. Below it, our wall
      * clock is too far behind the peers' clocks. */
     int64_t low_ms;
@@ -167,8 +171,8 @@ struct fence {
 };
 
 struct standby {
-    /* The id under which this cluster writes replication records (its writer id). It is set only
-     * when a newer region table shows that this region now writes under another id. */
+    /* This cluster's obsolete writer id (the id under which it numbered its replication records).
+     * It is 0 until a newer region table shows that this region now writes under another id. */
     uint64_t replaced;
     /* The name of a region that has reported a rival, which is another cluster that claims to be
      * our region. Empty if there is no such report. */
@@ -178,8 +182,8 @@ struct standby {
 
 /* The lease that lets this region write as a home region. All times are from loop_lasting_ms. */
 struct home_lease {
-    /* The value of regions_change_counter, plus 1, when `homes` was computed. 0 forces `homes` to
-     * be computed again. */
+    /* Used to detect that `homes` is out of date. The value is regions_change_counter + 1 when
+     * `homes` was computed; 0 forces a new computation. */
     uint64_t version;
     /* Hash of the prefixes that have this region as their home; 0 if it needs no lease. */
     uint64_t homes;
@@ -191,19 +195,20 @@ struct home_lease {
 };
 
 struct trust {
-    bool known;          /* current_ms is set */
-    bool refuses;        /* region_auth_is_stale at the last tick */
+    bool known;          /* true if current_ms is valid */
+    bool refuses;        /* the result of region_auth_is_stale at the last tick */
     int64_t current_ms;  /* when the users and roles were last current, from loop_lasting_ms */
-    int64_t complete_ms; /* the replication progress that was last counted */
-    int64_t revision;    /* of the stored time that was last counted */
+    int64_t complete_ms; /* the replication progress time from which current_ms was last advanced */
+    /* The revision of the stored time (see trust_store) when it was last applied to current_ms. */
+    int64_t revision;
 };
 
 struct alarms_raised {
     VEC(struct raised *) all;
     char outbox_why[DETAIL_BYTES];
     int64_t outbox_ms, repaired_ms, proposed_ms, sourced_ms;
-    /* This leader has already queued the alarm that the cluster lacks some of its own region's
-     * records, as after a disk rollback. */
+    /* True once this leader has queued the fork alarm. The alarm says that the cluster has lost
+     * replication records that it wrote itself, as after a disk rollback. */
     bool forked;
 };
 
@@ -260,9 +265,10 @@ struct region {
     uint64_t overloads;
     int64_t overloaded_until_ms;
     int64_t drill_until_ms;
-    uint64_t refused;              /* this member's requests that failed to reach another region */
-    uint64_t refused_by_followers; /* the followers' requests that failed to reach another region */
-    bool local_requests;           /* forwarded requests are waiting to run on this member */
+    uint64_t refused; /* this member's requests that failed to reach another region */
+    /* Number of requests that our followers could not forward to another region. */
+    uint64_t refused_by_followers;
+    bool local_requests; /* forwarded requests are waiting to run on this member */
     struct loop_timer timer;
     /* The times at which the periodic tasks are next due. */
     int64_t tick_ms, heartbeat_ms, second_ms, vectors_ms;
@@ -274,7 +280,8 @@ struct region {
     uint8_t state; /* enum feed_state */
     bool running, working, sync_due, advanced, vectors_due;
     struct buf frame, scratch;
-    struct arena arena; /* for one record at a time */
+    /* Scratch memory for decoding a replication record; reset for each record. */
+    struct arena arena;
 };
 
 static inline int64_t region_now_ms(const struct region *r)
@@ -329,7 +336,8 @@ struct region_probe *region_ping_find_by_conn(const struct region *r, const stru
 struct feed_hello region_ping_build_hello_frame(void);
 void region_ping_on_frame(struct region *r, struct region_probe *p, const struct feed_frame *f);
 void region_ping_on_disconnect(struct region_probe *p, const char *why);
-/* Closes the unused probes, or all probes once the subsystem has ended. */
+/* Closes the probe connections that were not used recently. Closes all of them if the subsystem has
+ * stopped. */
 void region_ping_close_unused(struct region *r);
 
 /* ---- remote.c: outbound connections ---- */
@@ -339,7 +347,8 @@ void remote_regions_close(struct region *r);
 struct remote *remote_region_find(const struct region *r, struct span name);
 bool remote_region_is_alive(const struct region *r, const struct remote *x); /* x may be NULL */
 void remote_region_on_disconnect(struct region *r, struct remote *x, const char *why);
-/* Returns NULL if the region has not reported on the group. */
+/* Returns the remote region's replication progress in the group, or NULL if it has not reported
+ * any. */
 struct progress *remote_region_find_progress(const struct remote *x, uint32_t group);
 uint64_t remote_region_last_applied_record(const struct remote *x, uint32_t group, uint64_t origin);
 /* Returns how many of our records the region has not confirmed. */
@@ -368,8 +377,8 @@ void region_table_relay_on_frame(struct region *r, const struct channel *c,
                                  const struct feed_table_relay *f);
 /* True if the region is reachable, directly or through a third region. x may be NULL. */
 bool region_is_reachable(const struct region *r, const struct remote *x);
-/* True if the region is reachable well enough for this change of the region table. It must also be
- * able to exchange the records of the affected prefix. */
+/* True if region `x` is reachable for the region table change `c`. If `x` is reachable only through
+ * a third region, that region must also be able to relay the records of the affected prefix. */
 bool region_is_reachable_for_table_change(const struct region *r, const struct remote *x,
                                           const struct region_change *c);
 
@@ -388,8 +397,11 @@ void home_lease_on_grant(struct region *r, const struct channel *c, const struct
 /* ---- trust.c: the age of this region's users and roles ---- */
 
 void trust_tick(struct region *r);
-void trust_store(struct region *r);       /* on the leader, every second */
-bool trust_has_expired(struct region *r); /* they are older than --region-trust */
+/* Stores the time up to which this region's users and roles are known to be current. The leader
+ * calls it every second. */
+void trust_store(struct region *r);
+/* True if this region's copy of the users and roles is older than --region-trust. */
+bool trust_has_expired(struct region *r);
 
 /* ---- sender.c: sending replication streams and answering anti-entropy requests ---- */
 
@@ -415,7 +427,8 @@ int64_t receivers_max_future_timestamp_ms(struct region *r);
 /* ---- fence.c: refusing writes while the leader's clock is wrong ---- */
 
 void clock_skew_check(struct region *r);
-/* True if this member is the leader and its clock is too far off to stamp writes. */
+/* True if this member is the leader and its wall clock differs too much from its peers' clocks to
+ * timestamp writes. */
 bool clock_skew_blocks_writes(const struct region *r);
 /* Returns the peer's wall clock minus ours. */
 int64_t clock_skew_to_peer_ms(const struct region *r, const struct channel *c);
@@ -423,9 +436,11 @@ int64_t clock_skew_to_peer_ms(const struct region *r, const struct channel *c);
 /* ---- standby.c: a restored or replaced cluster, which must not act as its region yet ---- */
 
 bool standby_mode_is_on(const struct region *r);
-/* FEED_NO_FAULT unless on standby */
+/* Returns FEED_NO_FAULT if this cluster is not on standby. Otherwise returns FEED_DUPLICATE if
+ * another cluster is known to act as our region, and FEED_STANDBY if none is. */
 enum feed_fault standby_get_fault_code(const struct region *r);
-/* Call before proposing the region table gossip that was received on this connection. */
+/* Puts this cluster on standby if the region table received on `c` gives our region another writer
+ * id. Call it before proposing that table. */
 void standby_on_gossip(struct region *r, const struct channel *c);
 void standby_on_heartbeat(struct region *r, struct channel *c, const struct feed_heartbeat *h);
 void standby_tick(struct region *r);
@@ -441,15 +456,15 @@ void forwarded_requests_tick(struct region *r);
 void forwarded_requests_on_disconnect(struct region *r, const struct channel *c);
 void forwarded_requests_close(struct region *r);
 void region_on_forwarded_request(struct region *r, struct channel *c, const struct feed_request *q);
-/* Returns false if the frame is malformed. */
+/* Handles a relay frame received on channel `c`. Returns false if the frame is malformed. */
 bool region_on_relay_frame(struct region *r, struct channel *c, const struct feed_relay *f);
 /* Returns the nearest region that has contact with `target` and belongs to all replication groups
  * in `groups`, or NULL. */
 struct remote *region_find_relay_to_target(const struct region *r, struct span target,
                                            uint32_t groups);
 void region_on_forwarded_response(struct region *r, uint64_t channel, const struct feed_answer *a);
-/* On the leader: proposes to set regions_are_all_upgraded once all regions have cluster version
- * 12. */
+/* On the leader, proposes to mark the region table as upgraded (regions_are_all_upgraded) once all
+ * regions have cluster version 12. */
 void region_propose_version_upgrade(struct region *r);
 void region_admin_tasks_advance(struct region *r);
 void region_admin_tasks_close(struct region *r);
@@ -483,7 +498,8 @@ enum err region_propose_home_move(struct region *r, const struct region_move *m,
 /* Explains why a prefix cannot be shared, if there is more to say than the error's text. */
 void region_explain_share_prefix_error(struct region *r, struct span prefix, enum err e,
                                        char *detail);
-/* True, with an explanation, if the region has the only complete copy of a shared prefix. */
+/* True if region `name` has the only complete copy of a shared prefix. An explanation is then
+ * written to `detail`. */
 bool region_explain_if_last_replica(struct region *r, struct span name, char *detail);
 /* Checks the outcome of a repair against the region `only`, or against all regions if `only` is
  * empty. Returns ERR_OK if data was compared with each of them. Returns ERR_REGION_WAITING if one
@@ -493,21 +509,22 @@ enum err region_check_repair_completed(struct region *r, struct span only,
                                        const struct region_result *result, char *detail);
 /* Explains that a region is silent, and what to do. The text begins with `lead`. */
 void region_explain_unreachable(struct region *r, const char *lead, struct span name, char *detail);
-/* True if the change `c` both adds regions to a prefix's list and takes others off. Those would
- * delete their copies before the new ones exist. The explanation is written to `detail`. */
+/* True if the change `c` both adds regions to a prefix's list and removes others. That is unsafe,
+ * because the removed regions would delete their copies before the added ones have the data. The
+ * explanation is written to `detail`. */
 bool region_explain_if_change_replaces_region(struct region *r, const struct region_change *c,
                                               char *detail);
-/* True if the change `c` to the list of regions that store a prefix needs --force, because it drops
- * a region that stored the prefix and has been removed from the federation. The explanation is
- * written to `detail`. */
+/* True if `c`, a change to the list of regions that store a prefix, needs --force. It does if it
+ * drops a region that stored the prefix and has been removed from the federation. The explanation
+ * is written to `detail`. */
 bool region_explain_if_change_needs_force(struct region *r, const struct region_change *c,
                                           char *detail);
 
 /* ---- loss.c ---- */
 
 void data_loss_record(struct region *r, enum loss loss, struct span region, uint64_t count);
-/* Queues a data loss alarm if this cluster's disk was rolled back, or if more writes of another
- * region are known to be lost. */
+/* Queues a data loss alarm if this cluster's disk was rolled back, or if the number of another
+ * region's lost writes has grown since the last call. */
 void data_loss_detect(struct region *r);
 /* True if the newer region table in `gossip` must not be adopted yet. If adopting it would bring
  * back data that this region has deleted, a data loss alarm must be stored first. This function
@@ -517,15 +534,18 @@ bool region_table_awaits_data_loss_alarm(struct region *r, struct span gossip);
  * alarm about this region is not stored yet. Recovery must then wait, because it would erase the
  * evidence of the loss. */
 bool data_loss_persist_alarms(struct region *r);
-void data_loss_raise_alarms(struct region *r); /* call during alarms_check */
+/* Raises an alarm for each recorded data loss. Call it during alarms_check. */
+void data_loss_raise_alarms(struct region *r);
 
 /* ---- alarm.c, status.c ---- */
 
 void alarms_check(struct region *r);
-/* Call during alarms_check. An alarm stays active for as long as every check raises it again. */
+/* Raises an alarm. Call it only during alarms_check. The alarm stays active for as long as every
+ * check raises it again. */
 __attribute__((format(printf, 4, 5))) void
 alarms_raise(struct region *r, enum alarm_kind kind, struct span region, const char *format, ...);
-/* Call after alarms_raise if the alarm lasts until `key` is deleted. */
+/* Marks a raised alarm as one that lasts until the operator deletes `key`, and adds that
+ * instruction to its text. Call it after alarms_raise. */
 void alarms_mark_persistent(struct region *r, enum alarm_kind kind, struct span region,
                             struct span key, int64_t since_ms);
 const struct region_alarm *alarms_list(const struct region *r, struct arena *arena, size_t *n);

@@ -140,8 +140,8 @@ static bool fits_in_frame(const struct feed_request *q)
            q->body.len <= FEED_BODY_MAX;
 }
 
-/* Starts forwarding the request `q` to `region`. `how` is a template for the new state, with the
- * replication groups, the callback and, for a relayed request, its sender. */
+/* Starts forwarding the request `q` to `region`. The returned struct starts as a copy of `how`,
+ * which supplies the replication groups, the callback and, for a relayed request, the sender. */
 static struct region_forwarding *begin(struct region *r, struct span region,
                                        const struct feed_request *q, int64_t timeout_ms,
                                        const struct region_forwarding *how)
@@ -271,7 +271,8 @@ bool region_on_relay_frame(struct region *r, struct channel *c, const struct fee
     if (accepted && span_equal(f->to, region_own_name(r))) {
         r->hooks->request(r->n, how.caller, f->from, &inner.request);
     } else if (accepted && span_is(f->from, c->name) && f->timeout_ms <= RELAY_TIMEOUT_MS_MAX &&
-               /* Keep half of the slots for our own clients. */
+               /* Relay only while more than half of the forwarding slots are free, to keep those
+                * for our own clients. */
                r->forwardings.n < FORWARDINGS_MAX / 2) {
         memcpy(how.from, c->name, sizeof(how.from));
         r->n->metrics.region_requests_relayed++;

@@ -86,8 +86,9 @@ static enum spool_read send_batch(struct region *r, struct channel *c, struct st
     return SPOOL_READY;
 }
 
-/* Sends due batches. The first record after a pause is sent at once, and so are all records while a
- * GLOBAL_QUORUM request is waiting. Returns false if the next record is no longer stored. */
+/* Sends the batches of records that are due. A record normally waits for its batch, but is sent at
+ * once if the stream was idle or a GLOBAL_QUORUM request is waiting. Returns false if the next
+ * record is no longer in the outbox. */
 static bool send_due_batches(struct region *r, struct channel *c, struct stream_sender *s)
 {
     uint64_t last = region_last_applied(r, s->group, s->origin);

@@ -33,17 +33,20 @@ struct spool_dir {
 
 struct spool;
 
-/* `width` is the size of each entry, or 0 for length-prefixed entries. Files are named
- * NAME.SEGMENT. */
+/* Opens a spool whose files are named NAME.SEGMENT. `width` is the size of each entry, or 0 for
+ * length-prefixed entries. */
 struct spool *spool_open(struct spool_dir *dir, const char *name, size_t width);
 void spool_close(struct spool *s); /* requires that dir->jobs is 0 */
-/* Reads the block headers of an existing segment file. Call in ascending order, before any use. */
+/* Reads the block headers of an existing segment file. Call it for each file in ascending order,
+ * before the spool is used. */
 void spool_recover_segment(struct spool *s, uint64_t segment);
 
 /* Appends an entry, replacing any existing entries from this number on. */
 void spool_append(struct spool *s, uint64_t number, struct span entry, int64_t wall_ms);
 void spool_truncate(struct spool *s, uint64_t last); /* drops the entries after `last` */
-void spool_sync(struct spool *s); /* the data is durable before the worker's next job */
+/* Queues a sync on the worker thread. All entries are durable before any job that is queued later
+ * runs. */
+void spool_sync(struct spool *s);
 
 enum spool_read { SPOOL_READY, SPOOL_LOADING, SPOOL_MISSING };
 /* Returns the entries from `number` to the end of their block, valid until the spool changes. */

@@ -2,13 +2,13 @@
  *
  * A cluster is on standby if it was restored from a backup, or if another cluster has taken its
  * place in the region table. It then refuses writes to shared keys and applies nothing from other
- * regions. Other regions do not count its heartbeats as contact with the region. So if they still
- * report contact with the region, a rival cluster is alive.
+ * regions. Other regions do not count its heartbeats as contact with our region. So if they still
+ * report such contact, another cluster (a rival) is acting as our region.
  *
- * If no region has contact with a rival, this cluster takes over. Once any region has reported a
- * rival, only an operator can start the takeover, because a short outage must not hand the region
- * to a forgotten copy. The report is stored in a region-local key, so that it survives restarts and
- * reaches every member. */
+ * If no region has contact with a rival, this cluster takes over automatically. Once any region has
+ * reported a rival, only an operator can start the takeover. Otherwise a short outage of the rival
+ * could hand the region to a forgotten copy. The report is stored in a region-local key, so that it
+ * survives restarts and reaches every member. */
 #include "node/replication/replication_int.h"
 #include "base/format.h"
 #include "core/keys/keys.h"
@@ -58,9 +58,10 @@ static struct span rival_key(const struct region *r)
     return ARENA_JOIN(&r->n->turn, keys_prefix(KEYS_FAILOVER), SPAN("/duplicate"));
 }
 
-/* Returns a text that identifies the current period of standby: the cluster id and the replaced
- * writer id. A stored report of a rival cluster (rival_key) counts only if it starts with this
- * text. An old report is therefore ignored after a takeover or a restore from backup. */
+/* Returns a string that identifies the current standby period. It consists of the cluster id and
+ * the replaced writer id. A stored report that another cluster acts as our region (rival_key) is
+ * valid only if it starts with this string. Old reports are therefore ignored after a takeover or a
+ * restore from backup. */
 static struct span standby_id(const struct region *r)
 {
     return arena_format_span(&r->n->turn, "%llx %llx ", (unsigned long long)r->n->header.cluster_id,
@@ -74,8 +75,8 @@ static struct span stored_witness(const struct region *r)
     return v && span_starts(kv_value(v), id) ? span_from(kv_value(v), id.len) : SPAN_NONE;
 }
 
-/* Returns a region that, during this standby, has had contact with another cluster acting as this
- * region. Returns an empty span if there is none. */
+/* Returns the name of a region that has seen another cluster act as our region since this cluster
+ * went on standby. Returns an empty span if there is none. */
 static struct span find_witness(const struct region *r)
 {
     return r->standby.witness[0] ? span_text(r->standby.witness) : stored_witness(r);
@@ -121,10 +122,10 @@ static int64_t reported_silence_s(struct region *r, const struct channel *c,
     uint64_t seconds = 0;
     if (!read_tables(r, c, &t, &next))
         t = *region_active_table(r);
-    /* `silences` is indexed by position in the sender's region table, so it is unusable if we lack
-     * that version of the table. A sender on standby never sends its table, and counts as having no
-     * contact with our region. Otherwise regions that were all restored from backups would wait for
-     * each other forever. */
+    /* We cannot read `silences` without the sender's version of the region table, because it is
+     * indexed by position in that table. A sender on standby never sends its table, so assume that
+     * it has no contact with our region. Otherwise regions that were all restored from backups
+     * would wait for each other forever. */
     if (t.epoch != h->epoch)
         return h->fault == FEED_STANDBY ? INT64_MAX : -1;
     if (h->age_ms > REGION_AWAY_MS && h->fault != FEED_STANDBY)
@@ -164,9 +165,9 @@ static const struct channel *find_newest_table(struct region *r)
     return newest;
 }
 
-/* True if this standby cluster need not wait for region `name` before it becomes active. Either
- * `name` has reported that it hears from no other cluster acting as our region, or `name` is being
- * removed. */
+/* True if region `name` does not keep this standby cluster from becoming active. That is the case
+ * if `name` is being removed, or has reported that it sees no other cluster acting as our
+ * region. */
 static bool has_no_objection(struct region *r, struct span name)
 {
     struct region_table t, next;

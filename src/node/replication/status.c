@@ -108,7 +108,8 @@ static bool repeats_labels(const struct region_alarm *alarms, size_t i)
     return false;
 }
 
-/* The label is "peer", because many Prometheus setups use "region" for the scrape target itself. */
+/* Writes the Prometheus metrics about each other region. The region's name is in the label "peer",
+ * because many setups already use the label "region" for the scrape target. */
 void region_write_peer_metrics(struct node *n, struct buf *out)
 {
     static const char *const series[][2] = {

@@ -1,4 +1,5 @@
-/* Runs operator tasks. Has the steps for draining, rejoining, clocks, homes and repairs. */
+/* Runs operator tasks. This file also has the steps for draining a region, rejoining, handling
+ * clock skew, moving a home and repairing data. */
 #include "node/replication/task.h"
 
 void task_end(struct region_task_run *t, enum err e)
@@ -133,9 +134,9 @@ static void takeover_wait(struct region *r, struct region_task_run *t)
 
 static task_step begin_task;
 
-/* Starts a task on a cluster that is on standby (standby.c). Most tasks must wait until the cluster
- * has become active as its region. Two tasks activate it at once: a forced rejoin, and the forced
- * removal of the unreachable region whose report the cluster is waiting for. */
+/* Starts an operator task on a cluster that is on standby (standby.c). Most tasks must wait until
+ * the standby has ended. Two tasks end it at once: a forced rejoin, and the forced removal of the
+ * unreachable region that keeps this cluster from taking over. */
 static void begin_on_standby(struct region *r, struct region_task_run *t)
 {
     bool rejoins = t->task.kind == REGION_TASK_REJOIN && t->task.force;

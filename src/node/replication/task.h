@@ -34,7 +34,7 @@ struct region_task_run {
 
 void task_end(struct region_task_run *t, enum err e);
 void task_set_step(struct region *r, struct region_task_run *t, task_step *step);
-/* Returns 0 if there is no region table. */
+/* Returns the epoch of the region table, or 0 if there is no table. */
 uint64_t task_table_epoch(const struct region *r);
 /* Proposes a command. `next` runs once it is applied. */
 void task_propose(struct region *r, struct region_task_run *t, enum region_command_kind kind,
@@ -46,7 +46,8 @@ task_step task_change_check, task_change_begin, task_change_logged, task_await_a
 void task_explain_awaited_region(struct region *r, struct region_task_run *t);
 /* True if this region is the home of any prefix. */
 bool task_runs_at_home(const struct region *r);
-/* Ends the task and returns true if only region `name` has some data, and there is no --force. */
+/* Fails the task and returns true if region `name` holds the only copy of some data, unless the
+ * task has --force. */
 bool task_refuse_last_copy(struct region *r, struct region_task_run *t, struct span name);
 
 /* ---- task_drill.c ---- */

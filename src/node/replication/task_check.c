@@ -83,8 +83,8 @@ bool region_explain_if_last_replica(struct region *r, struct span name, char *de
     return true;
 }
 
-/* True if the region left gracefully. It has then given up its prefixes, and does not get them
- * back. */
+/* True if the region left the federation gracefully. Such a region has given up its prefixes for
+ * good. */
 static bool has_left(const struct region_table *table, struct span name)
 {
     for (size_t i = table->n_ended; i-- > 0;)
@@ -176,8 +176,8 @@ enum err region_check_repair_completed(struct region *r, struct span only,
 
 /* ---- dry runs ---- */
 
-/* Checks that the named region is reachable. If c is not NULL, it is enough that a third region can
- * relay that change. Otherwise the direct link is required. */
+/* Checks that the named region is reachable. For a region table change `c`, it may be reached
+ * through a third region. If `c` is NULL, the direct link must work. */
 static enum err check_reachable(struct region *r, struct span name, const struct region_change *c,
                                 char *detail)
 {

@@ -132,8 +132,9 @@ static void change_too_old(struct region *r, struct region_task_run *t)
     task_end(t, ERR_LEVEL);
 }
 
-/* Reports which region the change is waiting for. A new region that belongs to another federation,
- * has another name or is too old will never confirm, so that proposal is withdrawn. */
+/* Reports which region has yet to confirm the table change. Withdraws the change if it adds a
+ * region that can never confirm, because that region belongs to another federation, has a different
+ * name, or runs too old a release. */
 void task_explain_awaited_region(struct region *r, struct region_task_run *t)
 {
     const struct region_table *next = regions_proposed_table(r->n->machine.regions);
@@ -193,8 +194,8 @@ static bool is_target(const struct region *r, const struct region_change *c)
     return c->prefix.len && span_equal(region_active_table(r)->target.prefix, c->prefix);
 }
 
-/* Waits until the regions that share a prefix have received each other's last writes made under the
- * prefix's previous replication rule. */
+/* After a change of a prefix's replication rule, waits until the regions that share the prefix have
+ * exchanged all writes made under the old rule. */
 static void change_switch(struct region *r, struct region_task_run *t)
 {
     const struct remote *x = find_absent_confirmer(r, t, UINT32_MAX, region_active_table(r));
@@ -307,9 +308,9 @@ bool task_refuse_last_copy(struct region *r, struct region_task_run *t, struct s
     return refused;
 }
 
-/* Extends a forced removal to the regions that our pending, unconfirmed table change already
- * removes. If regions A and B are both lost, removing A waits for B to confirm. Removing B then
- * replaces that change, and must remove both. */
+/* Adds to a forced removal the regions that the pending region table change would remove. For
+ * example, regions A and B are both lost. The removal of A stays pending, because B cannot confirm
+ * it. A later removal of B replaces that pending change, so it must remove both. */
 static void keep_pending_removals(struct region *r, struct region_task_run *t)
 {
     const struct region_table *table = region_active_table(r),
@@ -326,8 +327,8 @@ static void keep_pending_removals(struct region *r, struct region_task_run *t)
             names[c->n_names++] = arena_copy(&t->arena, x->name);
 }
 
-/* True if the change decides which regions receive other regions' keys, or take over their role as
- * home region. */
+/* True if the change to the region table affects the data of other regions: where their keys are
+ * replicated, or which region takes over from them as the home region. */
 static bool affects_other_regions(const struct region *r, const struct region_change *c)
 {
     if (c->kind == REGION_CHANGE_REMOVE || c->kind == REGION_CHANGE_URLS)

@@ -1,13 +1,14 @@
-/* Tracks how long this region may have been missing revocations (--region-trust).
+/* Tracks how stale this region's copy of the users and roles may be, and thus for how long it may
+ * have missed revocations (--region-trust).
  *
- * Users and roles are current as of the time up to which this member has all writes of their home
- * region. With automatic failover it also needs those of a majority of regions, because the regions
- * that we cannot reach may have chosen another home. The time comes from replication progress and
- * not from heartbeats: replication can be stuck while heartbeats arrive, and can continue through a
- * third region.
+ * The copy is current as of time T if this member has applied every write that their home region
+ * made up to T. With automatic failover, it must also have the writes of a majority of regions up
+ * to T, because unreachable regions may have chosen another home. T comes from replication progress
+ * and not from heartbeats: replication can be stuck while heartbeats arrive, and can continue
+ * through a third region.
  *
- * The leader stores the time in a region-local key, for restarts, new members and backups. The
- * stored time lags, so it can only make the users and roles seem older than they are. */
+ * The leader stores T in a region-local key, for restarts, new members and backups. The stored
+ * value lags, which is safe because it only makes the copy seem older. */
 #include "node/replication/replication_int.h"
 #include <stdlib.h>
 #include "core/region/state.h"
@@ -17,7 +18,8 @@
 #define NEVER_MS (INT64_MIN / 2)
 
 enum {
-    STORES_PER_PERIOD = 24, /* how often the time is stored within --region-trust */
+    /* The leader stores the freshness time this many times per --region-trust period. */
+    STORES_PER_PERIOD = 24,
     CLOCK_MARGIN_MS = 2000, /* how far the clock that stored the time may be ahead of ours */
 };
 
@@ -52,7 +54,8 @@ static void follow_stored(struct region *r)
     if (!s.revision || s.revision == r->trust.revision)
         return;
     r->trust.revision = s.revision;
-    /* A time in the future says nothing about the age, so it counts as expired. */
+    /* If the stored time is in the future, the age of the users and roles is unknown. Treat them as
+     * expired. */
     if (age_ms < -CLOCK_MARGIN_MS)
         age_ms = r->n->params.region_trust * 1000 + 1;
     advance(&r->trust, age_ms > 0 ? age_ms : 0);
@@ -88,21 +91,24 @@ static void follow_replication(struct region *r, struct region_place place)
     int64_t at_ms = complete_ms(r, place.home, place.group);
     if (home_lease_is_required(r) && majority_ms < at_ms)
         at_ms = majority_ms;
-    /* Convert each time only once, because region_now_ms stands still during a suspend. */
+    /* Compute an age from each value of at_ms only once. region_now_ms stands still while the
+     * machine is suspended, so computing it again later could give too small an age. */
     if (at_ms == NEVER_MS || at_ms == t->complete_ms)
         return;
     t->complete_ms = at_ms;
     advance(t, region_now_ms(r) - at_ms);
 }
 
-/* True after a restore or a disk revert, until the region has a new writer id. */
+/* True if this cluster may have lost some of its own writes. That is the case after a restore or a
+ * disk rollback, until the region has a new writer id. */
 static bool may_lack_own_writes(const struct region *r)
 {
     enum region_end why = regions_writer_id_change_reason(r->n->machine.regions);
     return standby_mode_is_on(r) || (why && why != REGION_END_RESTAMPED);
 }
 
-/* A home region that only an operator can replace always trusts its own users. */
+/* True if this region's users and roles cannot be stale. That is the case if it is their home
+ * region, has all its data, and cannot be replaced by an automatic failover. */
 static bool is_authoritative(const struct region *r)
 {
     struct region_place place = region_get_key_placement(r->n->machine.regions, REGION_OWN_RULE);
@@ -117,7 +123,8 @@ static void trust_update(struct region *r)
         return;
     struct region_place place = region_get_key_placement(m->regions, REGION_OWN_RULE);
     follow_stored(r);
-    /* Progress proves nothing while this member lags, or this region lacks its own writes. */
+    /* Ignore replication progress while this member lags, or this region may have lost its own
+     * writes. Progress then does not show that the users and roles are current. */
     if (place.home.len && region_local_staleness_ms(r->n) <= REGION_AWAY_MS &&
         !may_lack_own_writes(r) && !regions_is_joining(m->regions, place.group))
         follow_replication(r, place);

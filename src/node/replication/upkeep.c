@@ -140,8 +140,9 @@ static bool may_write_resolved(struct node *n)
            place.may == REGION_WRITABLE;
 }
 
-/* True if the key has replicated together with the marker ever since the marker was written. A
- * region that has the marker then also has the write that resolved the conflict. */
+/* True if `key` has been in the same replication group as `marker`, the marker of a resolved
+ * conflict, ever since the marker was written. A region that has the marker then also has the write
+ * that resolved the conflict. */
 static bool replicates_with_marker(struct node *n, struct span key, struct span marker)
 {
     const struct region_table *t = regions_current_table(n->machine.regions);
@@ -155,9 +156,10 @@ static bool replicates_with_marker(struct node *n, struct span key, struct span 
     return true;
 }
 
-/* True if this region has the result of resolving `c`. Markers reach all regions, so they can
- * outlive a restored value that fewer regions stored. The conflict in a backup is then the only
- * copy of that value. `result` is the optional second field of the marker. */
+/* True if this region has the value with which conflict `c` was resolved. The marker that says
+ * "resolved" does not prove that: it reaches all regions, while the value may have been stored only
+ * in regions that were lost. The conflict record in a backup is then the only copy of the value.
+ * `result` is the marker's optional second field, the HLC time of the resolving write. */
 static bool has_resolution(struct node *n, const struct region_conflict *c, struct span marker,
                            struct span result)
 {
@@ -171,10 +173,12 @@ static bool has_resolution(struct node *n, const struct region_conflict *c, stru
     return now && !c->lost.deleted && now->type == c->type && span_equal(kv_value(now), c->value);
 }
 
-/* Marks a conflict as resolved. The marker's value is the timestamp of the winning write. A
- * conflict's ID identifies only the losing write, and if that write later loses to a different one,
- * the marker must not hide the new conflict. With `has_result`, the timestamp of the key's current
- * write follows. */
+/* Writes a replicated marker that says that a conflict is resolved.
+ *
+ * The marker holds the timestamp of the winning write, because a conflict's ID identifies only the
+ * losing write. If that write later loses to a different winner, the marker must not hide the new
+ * conflict. If `has_result` is set, the marker also holds the timestamp of the key's current
+ * write. */
 void region_replicate_conflict_resolution(struct node *n, struct span name,
                                           const struct region_conflict *c, bool has_result)
 {
@@ -234,7 +238,8 @@ static void scrub_conflict(struct node *n, const struct kv_version *v)
     buf_span(&b, value);
     txn_require_mod_revision(&t, kv_key(v), v->mod_revision);
     txn_put(&t, kv_key(v), &b);
-    (void)!replica_propose_txn(n, &t); /* the next pass tries again */
+    /* Ignore errors: the next pass proposes the transaction again. */
+    (void)!replica_propose_txn(n, &t);
 }
 
 /* Resolves a conflict about a revoked token or certificate in favor of the revocation. For example,
@@ -252,7 +257,8 @@ static bool resolve_denylist_conflict(struct node *n, const struct kv_version *v
         return false;
     const struct kv_version *now = kv_get(n->machine.kv, c.key, 0);
     txn_require_unchanged(&t, n->machine.kv, c.key);
-    /* Restore an expired record too, because the clock may be ahead. */
+    /* Pass 0 as the current time, so that the revocation is restored even if it seems to have
+     * expired. Our clock may be ahead. */
     if (region_denylist_value_is_needed(c.value, now ? kv_value(now) : SPAN_NONE, 0))
         t.ops[t.n_ops++] =
             (struct kv_op){ .type = KV_OP_PUT, .put = { .key = c.key, .value = c.value } };

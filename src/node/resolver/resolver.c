@@ -15,8 +15,8 @@ struct entry {
     enum resolver_status status;
     /* Time of the next lookup; during the first lookup, the time at which it counts as slow. */
     int64_t due_ms;
-    /* Bitmaps of enum resolver_user: `users` has those that asked for the name in this period or
-     * the previous one, and `recent` only those in this period. */
+    /* Bitmaps of the subsystems (enum resolver_user) that have asked for this name. `recent` covers
+     * the current RESOLVER_PERIOD_MS period, and `users` also the previous one. */
     unsigned users, recent;
     bool warned;
     char name[];

@@ -32,7 +32,8 @@ struct node;
 struct subsystem;
 struct resolver;
 
-extern const struct subsystem resolver_subsystem; /* must be listed before its users */
+/* Must come before the subsystems that use it, in the list of subsystems. */
+extern const struct subsystem resolver_subsystem;
 struct resolver *node_get_resolver(const struct node *n);
 
 /* A blocking name lookup, normally tcp_resolve. It runs on the resolver's thread. */
@@ -46,9 +47,9 @@ void resolver_close(struct resolver *r); /* waits for the running lookup */
  * pick the same address. An IP address and "localhost" need no lookup. */
 enum resolver_status resolver_find_address(struct resolver *r, enum resolver_user user,
                                            struct span name, struct catalog_address *out);
-/* Sets the callback that asks a subsystem to call resolver_find_address for its names again,
- * because a result has changed or a new RESOLVER_PERIOD_MS period has begun. The callback must not
- * call the resolver. Passing NULL removes it. */
+/* Sets a subsystem's callback; NULL removes it. It is called when a result has changed or a new
+ * RESOLVER_PERIOD_MS period has begun. The subsystem should then call resolver_find_address for its
+ * names again, but not from within the callback. */
 void resolver_set_change_callback(struct resolver *r, enum resolver_user user,
                                   void (*callback)(void *context), void *context);
 /* Starts the refreshes that are due and drops unused names. Call it every second. */

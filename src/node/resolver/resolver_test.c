@@ -6,10 +6,12 @@
 static struct alloc heap;
 static struct loop *loop;
 static struct resolver *resolver;
-static atomic_int lookups, network; /* network 0: every lookup fails */
+/* `network` is the second byte of the fake addresses; 0 makes every lookup fail. */
+static atomic_int lookups, network;
 static int notified;
 
-/* "hN" has three addresses, of which 10.network.0.N is the lowest. Other names have none. */
+/* A fake name lookup. The name "hN" has three addresses, of which the lowest is 10.X.0.N, where X
+ * is the variable `network`. Other names have none. */
 static size_t fake_lookup(const struct tcp_address *name, struct tcp_address *out, size_t max,
                           char *why)
 {
@@ -120,7 +122,8 @@ TEST(resolver_reports_slow_and_failed_names_by_user)
     EXPECT(end());
 }
 
-/* Lookups run in order, so the answer for a new name shows that the refresh has finished. */
+/* The test waits for a refresh by looking up a new name. Lookups run in order, so the refresh has
+ * finished when that lookup returns. */
 TEST(resolver_follows_a_new_address_and_keeps_it_on_failure)
 {
     struct catalog_address a;

@@ -10,8 +10,9 @@
 #include "wire/json/json.h"
 
 /* Plans the change to the account's revocation marker, a key that invalidates all Vault tokens
- * older than itself. Enabling an account writes the marker, so that its earlier tokens stay
- * revoked. Returns false if the request does not affect the marker. */
+ * issued before it was written. Enabling a disabled account writes the marker, so that the
+ * account's earlier tokens stay revoked. Returns false if the request does not affect the
+ * marker. */
 static bool plan_marker(struct node *n, const struct access_request *ask, struct kv_op *op)
 {
     struct account before;
@@ -76,7 +77,8 @@ static enum err add_key(struct node *n, struct access_request *ask, struct accou
     int64_t now = loop_wall_ms(n->loop);
     struct buf b;
     size_t kept = 0;
-    /* An expiry time would make the old keys valid again if the clock is set back. */
+    /* On a rotation without a grace period, delete the old keys. If they were only marked as
+     * expired, setting the clock back would make them valid again. */
     if (ask->rotates && !ask->grace_s)
         a->n = 0;
     for (size_t i = 0; i < a->n; i++) {

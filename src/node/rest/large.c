@@ -30,7 +30,7 @@ struct large {
     struct call *call;
     struct alloc heap; /* also used by the worker thread while busy */
     struct arena arena;
-    /* The user against whose share of LARGE_MAX this request counts; may be empty. */
+    /* The user who sent the request; may be empty. Each user may use only a share of LARGE_MAX. */
     struct span user;
     struct buf file;
     enum phase phase;
@@ -147,7 +147,7 @@ static void read_done(struct job *job)
     struct large *x = (struct large *)((char *)job - offsetof(struct large, job));
     if (!finish_job(x))
         return;
-    buf_close(&x->file); /* the parsed data is in the arena */
+    buf_close(&x->file); /* no longer needed: the parsed data is in the arena */
     if (x->err == ERR_BODY_TOO_LARGE && !x->detail)
         refuse(x, x->err, "a file may have 64 MiB, 2,000,000 values and 500,000 names");
     else if (x->err != ERR_OK)
@@ -504,7 +504,8 @@ static void stop(struct node *n)
             respond_with_batch(all->items.items[i], 202);
 }
 
-/* By now the only calls left are those with a job on the worker thread. */
+/* Waits for the worker thread's jobs at shutdown. All calls without such a job have already
+ * ended. */
 static void end(struct node *n)
 {
     struct larges *all = n->state.larges;
@@ -576,8 +577,8 @@ static bool step(struct node *n)
 
 /* ---- GET /v1/batches ---- */
 
-/* A batch is accessible to its author and to users who may read its header record. To resume the
- * batch, those users need write permission. */
+/* True if the caller may access the batch. Its author always may. Other users need read permission
+ * on the batch's header record, or write permission to resume the batch. */
 static bool may_see(const struct call_request *request, const struct batch *b)
 {
     struct call *call = request->call;

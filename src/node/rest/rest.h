@@ -11,8 +11,8 @@ struct reply;
 void access_handle_rest(struct call *call);
 void access_on_rest_reply(struct call *call, const struct reply *reply);
 
-/* Builds a transaction from call->rest->change and the state, and commits it if nothing has changed
- * meanwhile. Otherwise it retries a limited number of times. */
+/* Builds a transaction from call->rest->change and the current state, and commits it. If the state
+ * changes before the commit, retries a limited number of times. */
 void transaction_on_rest_reply(struct call *call, const struct reply *reply);
 
 extern const struct subsystem large_subsystem; /* changes that need more than one transaction */
@@ -24,7 +24,7 @@ void time_series_handle_rest(struct call *call);
 extern const struct subsystem timeline_subsystem; /* the history of changes */
 void timeline_handle_rest(struct call *call);
 
-/* The description of the API: over HTTP, and for `confman docs`. */
+/* Provides the OpenAPI description of the REST API, over HTTP and for `confman docs`. */
 void openapi_handle_rest(struct call *call);
 void openapi_print_json(void);
 void openapi_print_markdown(void);

@@ -42,7 +42,8 @@ static void on_call_ended(struct call_request *request)
         timeline_close(x->timeline);
 }
 
-/* Changes to users, roles and the like are included only for callers who may read the audit log. */
+/* Sends the timeline. It includes changes to users, roles and the like only if the caller may read
+ * the audit log. */
 static void respond(struct timeline_scan *x)
 {
     struct call *call = x->request.call;

@@ -1,8 +1,8 @@
 /* Handles the requests of /v1/rollouts.
  *
- * Starting a rollout takes several asynchronous steps: validate the changes; count the clients and
- * fix the waves; count the clients again, per wave; test the gates; validate once more, and
- * write. */
+ * Starting a rollout takes several asynchronous steps. The server validates the changes, counts the
+ * clients, and determines the waves. It then counts the clients of each wave, tests the gates,
+ * validates again, and writes the rollout. */
 #include "node/rollout/rollout_int.h"
 #include "api/rest/change/transaction.h"
 #include "core/config/share.h"
@@ -98,7 +98,7 @@ static void respond_rollout(struct request_state *a, const struct rollout *r, in
 /* ---- starting a rollout ---- */
 
 /* Returns the key that a user must be allowed to read in order to use this Prometheus or webhook
- * gate. The gate is queried with the server's credentials. */
+ * gate. A permission is required because the gate is queried with the server's credentials. */
 static struct span gate_permission_key(const struct rollout_gate *g, struct arena *arena)
 {
     struct span root = keys_prefix(KEYS_OUTSIDE);
@@ -383,8 +383,8 @@ static const struct call_ops ops = {
     .run = run, .committed = committed, .refused = refused, .gone = on_call_gone
 };
 
-/* Reads work without a quorum. They need a read index only for a rollout that this member does not
- * know. */
+/* True if the request needs a read index. Writes always do. A read does only if it names a rollout
+ * that this member does not know, so that other reads work without a quorum. */
 static bool needs_leader(struct node *n, const struct rollout_rest_request *ask)
 {
     return ask->what >= ROLLOUTS_START ||
@@ -408,8 +408,8 @@ void rollout_handle_rest(struct call *call)
                                .resources = &any_user,
                                .n_resources = 1,
                                .consistency = needs_leader(n, ask) ? CALL_STRICT : CALL_LOCAL,
-                               /* A user who has exceeded their rate limit can still stop a
-                                * rollout. */
+                               /* Commands are exempt from rate limits, so that a user can always
+                                * stop a rollout. */
                                .unmetered = ask->what == ROLLOUTS_COMMAND,
                                .writes = ask->what >= ROLLOUTS_START && !call->rest->dry_run };
     call_submit(call, &a->request);

@@ -15,7 +15,8 @@ struct client_scan {
     struct rollout_plan plan;
     const struct rollout *rollout; /* NULL if this member has not seen the rollout start */
     struct span state_key, region;
-    /* Two caches: rollout states by revision, and affected subscriptions by scope and user. */
+    /* `states` caches the rollout's state at each revision. `scopes` caches whether the rollout
+     * affects a subscription, by its scope and user. */
     struct map states, scopes;
     struct buf *out;
     int64_t now_ms;
@@ -106,10 +107,10 @@ static bool is_affected(struct client_scan *x, const struct delivery_row *row)
     return *known;
 }
 
-/* True if the rollout trusts the health of service instances that `user` registered, when it
- * evaluates another user's client. Administrators are always trusted. If the plan lists reporters,
- * `user` must be one of them. Otherwise `user` must be allowed to read a key of the plan, because
- * such a user could report errors to the rollout anyway. */
+/* True if the health of service instances that `user` registered may count for other users' clients
+ * in this rollout. That is always so for an administrator. If the plan lists reporters, `user` must
+ * be one of them. Otherwise read permission on one key of the plan is enough, because such a user
+ * could report errors to the rollout anyway. */
 static bool may_report_health(void *context, struct span user)
 {
     const struct client_scan *x = context;
@@ -139,8 +140,8 @@ static int64_t critical_since_ms(const struct catalog_instance *i, struct arena 
     return first;
 }
 
-/* Sets the client's health flags. An instance that was critical before it got the change is not
- * blamed on the rollout. */
+/* Sets the client's health flags. If its service instance was already critical before the client
+ * received the new values, that does not count as a failure of the rollout. */
 static void evaluate_health(struct client_scan *x)
 {
     struct node *n = x->node;
@@ -180,9 +181,9 @@ static bool has_remote_gate(const struct rollout_plan *p)
     return false;
 }
 
-/* True if a disconnected client must still be included in this member's report. The rollout keeps a
- * list of the processes that have the new values. It needs to know of a client that left after the
- * rollout began, if that client shut down cleanly or had received the new values. */
+/* True if a disconnected client must still be included in this member's report, so that the rollout
+ * can update its list of the processes that have the new values. That applies to a client that left
+ * after the rollout began, and that either shut down cleanly or had received the new values. */
 static bool is_recent_departure(const struct client_scan *x)
 {
     const struct rollout_client *c = &x->client;
@@ -289,9 +290,10 @@ static struct span tagged_error(struct client_scan *x, const struct delivery_row
                                                 &x->arena);
 }
 
-/* True if this member's list of clients for a rollout includes those of `user`. A running rollout
- * lists only users whose reports it accepts. Before the start, all users are listed, because the
- * labels of every client are validated then. */
+/* True if the clients of `user` belong in this member's client list for a rollout. While the
+ * rollout runs, that is true only if it accepts the user's reports. Before it starts, it is true
+ * for all users (from cluster version MACHINE_LEVEL_WAVE_LIMITS on), because the labels of every
+ * client must be validated. */
 static bool is_listed(const struct client_scan *x, struct span user)
 {
     return rollout_accepts_reports_from(&x->plan, user) ||

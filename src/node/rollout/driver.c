@@ -16,12 +16,14 @@ struct driver {
     uint64_t term;
     bool home; /* false if this region only reports to the home region */
     struct rollout_leader_state memory;
-    /* The count of clients that is in progress. If NULL, the timer starts the next count. */
+    /* The running census, which counts the rollout's clients. If it is NULL, `timer` starts the
+     * next one. */
     struct census *census;
     struct loop_timer timer;
     struct rollout_gate_query asks[ROLLOUT_GATES_MAX];
-    int64_t proposed_on, proposed_ms; /* state revision and time of the last proposal */
-    bool overdue;                     /* the overdue warning has been logged */
+    /* The rollout's state_revision when we last proposed a step, and the time of that proposal. */
+    int64_t proposed_on, proposed_ms;
+    bool overdue; /* the overdue warning has been logged */
 };
 
 static bool leads(struct node *n)
@@ -52,7 +54,8 @@ const char *rollout_build_step_request(struct node *n, const struct rollout *r,
     enum err e = why ? ERR_OK : request_check(out, arena);
     if (!why && e == ERR_OK)
         e = replica_dry_run(n, out);
-    /* The last step writes the values. The others only record progress. */
+    /* Check the storage quota only for the last step, which writes the values. The other steps only
+     * record progress. */
     if (!why && e == ERR_OK && next->phase == ROLLOUT_DONE && replica_is_over_quota(n, out))
         e = ERR_NOSPACE;
     if (next->phase != ROLLOUT_UNDONE)
@@ -158,7 +161,9 @@ static void query_gates(struct driver *d, const struct rollout *r, const struct 
     }
 }
 
-/* Without a trusted clock a rollout does not advance or time out, but a failure still stops it. */
+/* True if the rollout may move to the state `next`, given the state of this member's wall clock. If
+ * the clock is not trusted, the rollout must not advance or time out, but a failure may still stop
+ * it. */
 static bool clock_allows(struct node *n, const struct rollout *r, const struct rollout_state *next)
 {
     bool stops = next->phase == ROLLOUT_UNDONE || next->phase == ROLLOUT_HELD;

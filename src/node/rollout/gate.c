@@ -14,7 +14,7 @@ struct gate_job {
     struct node *node;
     struct rollout_gate_query *ask; /* NULL if the query was canceled */
     atomic_bool stop;
-    /* The worker thread owns these fields while the job runs. */
+    /* The following fields belong to the worker thread while the job runs. */
     struct alloc alloc;
     struct arena arena;
     struct rollout_gate gate;
@@ -69,8 +69,8 @@ static bool is_header(struct span line)
     return name && name + 1 < line.len && line.data[name] == ':';
 }
 
-/* Adds the file's headers to the request. Returns NULL, or an error that does not quote the file,
- * which may hold a token. */
+/* Adds the HTTP headers in the file to the request. Returns NULL or an error message. The message
+ * never quotes the file, because it may hold a credential. */
 static const char *load_headers(const char *path, struct fetch *f, struct arena *arena)
 {
     struct file *file;
@@ -191,10 +191,10 @@ static bool make_query(struct gate_job *j, struct span url, const struct rollout
     return hosts;
 }
 
-/* Returns the gate's result if its query's $in (hosts with the new values) or $out (the other
- * hosts) is empty. An empty $in is expected before the first wave, and an empty $out in the last
- * wave. In any other case the gate blocks the rollout. It also blocks if the first wave covers all
- * clients, because the query would then never be evaluated. */
+/* Returns the result of a gate whose query cannot run, because $in (hosts with the new values) or
+ * $out (the other hosts) is empty. That is normal for $in before the first wave and for $out in the
+ * last wave, and the gate is then skipped. Otherwise the gate blocks the rollout. It also blocks if
+ * the first wave covers all clients, because the query would then never run. */
 static struct rollout_gate_result without_hosts(const struct rollout *r,
                                                 const struct rollout_census *clients)
 {

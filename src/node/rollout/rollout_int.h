@@ -33,9 +33,9 @@ struct rollouts {
 
 /* ---- clients.c ---- */
 
-/* Appends one page of this member's clients that the plan affects, starting after the cursor, and
- * advances the cursor. The cursor is empty at the start and at the end. id is 0 if the rollout has
- * not started. */
+/* Appends the next page of this member's clients that the rollout plan affects, and advances the
+ * cursor. An empty cursor starts at the first client, and the cursor is empty again after the last
+ * page. `id` is 0 if the rollout has not started. */
 void rollout_encode_clients_page(struct node *n, int64_t id, struct span plan, struct buf *cursor,
                                  struct buf *out);
 
@@ -45,7 +45,8 @@ void rollout_encode_clients_page(struct node *n, int64_t id, struct span plan, s
  * once, in a later loop iteration, unless the census is closed first. */
 struct census *client_census_open(struct node *n, int64_t id, struct span plan,
                                   void (*done)(void *context), void *context);
-void client_census_close(struct census **c); /* accepts a NULL *c; sets *c to NULL */
+/* Frees the census and sets *c to NULL. Does nothing if *c is already NULL. */
+void client_census_close(struct census **c);
 const struct rollout_census *client_census_get_clients(const struct census *c);
 /* Returns the leader's gate status as JSON; empty if none arrived. */
 struct span client_census_get_gate_status(const struct census *c);
@@ -53,7 +54,8 @@ bool client_census_on_peer_frame(struct node *n, uint64_t from, const struct pee
 
 /* ---- gate.c ---- */
 
-/* One query to Prometheus or a hook. The owner fills in the callback (heard) and context. */
+/* One query to Prometheus or a webhook. The caller fills in the callback `heard` and its
+ * context. */
 struct rollout_gate_query {
     void (*heard)(struct rollout_gate_query *a, struct rollout_gate_result answer);
     void *context;
@@ -62,8 +64,8 @@ struct rollout_gate_query {
 };
 /* Returns false, and logs the reason, if a configured Prometheus or hook URL is invalid. */
 bool gate_validate_configured_urls(struct node *n);
-/* Queries a gate. If the result is ROLLOUT_PENDING, a->heard is called later. trial is true if the
- * rollout has not started yet. */
+/* Queries a gate. If it returns ROLLOUT_PENDING, the result is passed to the callback a->heard
+ * later. `trial` is true when the gate is tested before the rollout starts. */
 struct rollout_gate_result rollout_gate_query(struct node *n, struct rollout_gate_query *a,
                                               const struct rollout *r, size_t gate,
                                               const struct rollout_census *clients, bool trial);

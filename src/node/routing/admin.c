@@ -5,9 +5,8 @@
 #include "node/routing/routing_int.h"
 #include "base/redact.h"
 
-enum {
-    FORWARD_TIMEOUT_MS = 2000
-}; /* After this timeout, a read-only request is answered from this member's own state. */
+/* After this timeout, a read-only request is answered from this member's own state. */
+enum { FORWARD_TIMEOUT_MS = 2000 };
 
 struct task {
     struct work work;
@@ -149,9 +148,9 @@ static bool is_listed(const struct region_rest_request *a, struct span name)
     return !a->n_list;
 }
 
-/* Returns the region that must execute a change to a shared prefix's replication rule. It should
- * store the prefix both before and after the change. The prefix's home region is preferred, then
- * this region. */
+/* Returns the region that must execute a change to a shared prefix's replication rule. If possible,
+ * that is a region that stores the prefix both before and after the change. Among those, the
+ * prefix's home region is preferred, then this region. */
 static struct span changer_of(const struct regions *regions, const struct region_rule *rule,
                               const struct region_rest_request *a)
 {
@@ -191,8 +190,8 @@ static void answer_dry_run(struct call *call, bool here)
     struct region_task task = task_of(call);
     const char *detail;
     if (t && a->name.len && a->verb != REGIONS_ADD && region_find(t, a->name) < 0) {
-        /* A rejoin may name an unknown region, because after a split brain the other side is not in
-         * our region table. */
+        /* A rejoin request may name a region that is not in our region table. After a split brain,
+         * the table no longer lists the regions on the other side. */
         if (a->verb == REGIONS_REJOIN)
             call_answer_dry_run(call, "whether that region exists; this one does not list it",
                                 NULL);

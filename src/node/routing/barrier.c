@@ -56,9 +56,9 @@ static bool barrier_needed(const struct regional *probe)
         return true;
     routing_update_caught_up_flag(n);
     bool starting = !n->state.federation->caught_up;
-    /* A key that is known to be replicated between regions rarely needs the barrier. Even if our
-     * region table is outdated now, a global quorum is confirmed after the request has run, with
-     * the table of that time. */
+    /* The key is known to be replicated between regions, so wait only in the two cases below. A
+     * request for a global quorum is safe even if our region table is outdated now, because its
+     * quorum is confirmed after the request has run, with the table of that time. */
     if (probe->key.len)
         return (starting && level == CONSISTENCY_GLOBAL) ||
                (probe->arriving && session_has_newer_region_table(call));
@@ -79,8 +79,8 @@ static void on_read_index(struct call *call, enum err e)
     leave_barrier(call);
     work_pop(call, &b->work);
     if (e == ERR_TIMEOUT && call_requests_region_quorum(call) && call->node->machine.regions)
-        /* Report that the global quorum is unreachable. The request has not run yet, and
-         * ERR_TIMEOUT would leave the client unsure whether its write took effect. */
+        /* Report that the global quorum is unreachable, not a timeout. The request has certainly
+         * not run, while ERR_TIMEOUT would tell the client that its write may have taken effect. */
         e = ERR_QUORUM_UNREACHABLE;
     if (e != ERR_OK) {
         call_end(call, e);
@@ -104,7 +104,8 @@ bool read_barrier_wait_if_needed(const struct regional *probe, void (*resume)(st
         call_end(call, ERR_UNHEALTHY);
         return true;
     }
-    /* A caller with invalid credentials is rejected later, whatever the table says. */
+    /* Skip the wait for a caller with invalid credentials. It will be rejected later, regardless of
+     * the region table. */
     if (login_set_request_author(call, &(struct request){ .type = REQUEST_TXN }) != ERR_OK ||
         replica_can_skip_read_index(n))
         return false;

@@ -116,7 +116,8 @@ static const char *would_keep(const struct region_rest_request *a, const struct 
                                                  : "neither";
 }
 
-/* Describes a value that is binary, for people who review the conflict. */
+/* Writes a "summary" field that describes a binary value in words, for the person who reviews the
+ * conflict. */
 static void write_summary(struct call *call, struct jsonw *w, struct span key, struct span value)
 {
     if (span_starts(key, keys_prefix(KEYS_TRANSIT))) {
@@ -249,7 +250,8 @@ static void on_discarded(struct call_request *request, const struct reply *reply
     struct json_answer a;
     call_detach_request(request);
     struct call *call = request->call;
-    /* A region that has restored a conflict tells the others to discard it. */
+    /* True if the result of the resolution was produced in this region. A relayed discard does not
+     * count, because it may only be the cleanup after another region restored the conflict. */
     bool has_result = call->rest->regions->verb == REGIONS_DISCARD
                           ? !call->from->relayed
                           : !remote_writer(call->node, c->of.key).len;
@@ -260,9 +262,9 @@ static void on_discarded(struct call_request *request, const struct reply *reply
     respond(request->call, &a);
 }
 
-/* Deletes a conflict record. The write uses the server's permissions, so the state machine does not
- * authorize it. The request is therefore strict, which makes a follower apply all revocations
- * before it authorizes the caller. */
+/* Deletes a conflict record. The write runs with the server's permissions, so the caller is
+ * authorized only here and not again by the state machine. CALL_STRICT ensures that a follower has
+ * applied all revocations before that check. */
 static void discard(struct call *call, struct conflict *c)
 {
     static const struct call_ops ops = { .describe = authorize_discard,
@@ -388,8 +390,9 @@ static const char *mount_restore_refusal(struct call *call, const struct region_
                  : NULL;
 }
 
-/* Returns why restoring a Vault mount's record needs --force, or NULL. The mount's UUID determines
- * its accessor, and its options determine the version of the KV API. */
+/* Returns the reason why restoring a Vault mount's record needs --force, or NULL if it does not.
+ * Force is needed if the restore would change the mount's accessor, which is derived from its UUID,
+ * or its KV API version. */
 static const char *mount_restore_objection(struct call *call, const struct region_conflict *c)
 {
     const struct kv_version *v = kv_get(call->node->machine.kv, c->key, 0);
@@ -459,12 +462,14 @@ static void write_loser(struct call *call, const struct region_conflict *c)
                             .put = { .key = c->key, .value = value, .type = c->type } };
     if (is_mount_record(c) && !c->lost.deleted)
         add_mount_bookkeeping(call, c, t);
-    call->rest->request = txn_to_request(t, false); /* schemas and guards apply as for any write */
+    /* An ordinary write, so that schemas and guards are checked. */
+    call->rest->request = txn_to_request(t, false);
     call_dispatch(call, &call->rest->request, SPAN_NONE);
 }
 
-/* Returns the other region that must write the key, or an empty span. If this region does not store
- * the key's prefix, chooses among the regions that do the one with the most recent heartbeat. */
+/* Returns the other region that must write the key, or an empty span if there is none. If this
+ * region does not store the key's prefix, the result is the most recently heard region that
+ * does. */
 static struct span remote_writer(const struct node *n, struct span key)
 {
     const struct region_table *t = regions_current_table(n->machine.regions);
@@ -480,15 +485,17 @@ static struct span remote_writer(const struct node *n, struct span key)
     return best;
 }
 
-/* Only a rotation may replace the cluster CA, because it keeps the current CA trusted. */
+/* True if restoring the conflict would overwrite the cluster CA. Only a CA rotation may replace the
+ * CA, because a rotation keeps the old CA trusted. */
 static bool would_replace_cluster_ca(const struct machine *m, const struct region_conflict *c)
 {
     return span_equal(c->key, keys_prefix(KEYS_CLUSTER_CA)) && kv_get(m->kv, c->key, 0);
 }
 
-/* True if every region that receives the restored value will be able to decrypt it. Its keys must
- * be here, and must not still be waiting to be replicated (core/secret/keyring.h). Records are
- * applied in causal order, so the keys then reach each region before the value. */
+/* True if every region that receives the restored value will be able to decrypt it. The encryption
+ * keys must be in this region, and must not still be waiting to be replicated
+ * (core/secret/keyring.h). They then reach each region before the value, because records are
+ * applied in causal order. */
 static bool has_encryption_keys(struct regional *x)
 {
     struct node *n = x->call->node;

@@ -6,7 +6,7 @@
 #include "base/format.h"
 #include "node/routing/routing_int.h"
 
-enum { ASK_MS = 2000 }; /* how long a region may take to list or discard */
+enum { ASK_MS = 2000 }; /* timeout of a request to another region to list or discard conflicts */
 
 struct survey {
     struct work work;
@@ -15,10 +15,12 @@ struct survey {
      * unless the region answered with 200. */
     struct span names[REGIONS_MAX + 1], bodies[REGIONS_MAX + 1];
     bool silent[REGIONS_MAX + 1];
-    bool denied[REGIONS_MAX + 1]; /* the silent regions that have refused the caller */
-    bool timed_out;               /* some region may yet execute the request */
+    /* True for each region that gave no result because it responded with 401 or 403. */
+    bool denied[REGIONS_MAX + 1];
+    bool timed_out; /* some region may yet execute the request */
     size_t n, asked;
-    struct span result, answerer; /* the first response about a single conflict, and its region */
+    /* For a request on one conflict: the first response, and the region that sent it. */
+    struct span result, answerer;
 };
 
 static void write_regions(struct jsonw *w, const char *name, const struct survey *s,
@@ -31,7 +33,7 @@ static void write_regions(struct jsonw *w, const char *name, const struct survey
     jsonw_array_end(w);
 }
 
-/* Writes the fields of a parsed object into the open object. */
+/* Writes all fields of `object` into the JSON object that `w` is currently writing. */
 static void copy_fields(struct call *call, struct jsonw *w, json_t *object)
 {
     const char *name;
@@ -60,8 +62,8 @@ static json_t *parse(struct span body)
 struct cursor {
     json_t *page;
     size_t at;
-    /* ID of the item at index `at`. After the page's last item, this is the token for the next
-     * page, or empty if there is none. */
+    /* ID of the item at index `at`. After the page's last item, it is the pagination token for the
+     * next page, or empty if there is none. */
     struct span id;
 };
 
@@ -82,8 +84,9 @@ static void cursor_seek(struct cursor *c, size_t at, struct arena *arena)
     c->id = arena_take(arena, &text);
 }
 
-/* Returns the cursor with the lowest id, or NULL. On a tie, prefers a cursor at the end of its
- * page. The merged page must end there, because that region may have more items. */
+/* Returns the cursor with the lowest conflict id, or NULL. Each cursor reads one region's page. On
+ * a tie, prefers a cursor at the end of its page: that region may have more items, so the merged
+ * page must end there. */
 static const struct cursor *lowest(const struct cursor *cursors, size_t n)
 {
     const struct cursor *best = NULL;
@@ -106,8 +109,8 @@ static bool is_restored(const json_t *item)
            json_equal(json_object_get(now, "type"), json_object_get(item, "type"));
 }
 
-/* True if the region stores the prefix of the conflict's key. Other regions cannot know the key's
- * value. */
+/* True if `region` stores the prefix of the conflict's key. Only such regions know the key's
+ * current value. */
 static bool stores_key(const struct node *n, struct span region, const json_t *item)
 {
     uint32_t group =
@@ -218,9 +221,9 @@ static void on_response(struct regional *x)
     enum region_verb verb = call->rest->regions->verb;
     int status = x->answer ? x->answer->status : 0;
     bool searching = verb != REGIONS_CONFLICTS && !s->result.len;
-    /* Stop asking further regions, and report the result to the client, in two cases. The region
-     * returned an error other than 404. Or a restore got no response, so it may have taken effect
-     * and must not run again elsewhere. */
+    /* Stop and respond to the client if the region returned an error other than 404. Also stop if a
+     * restore request got no response: it may have taken effect, and must not run again in another
+     * region. */
     if (searching && status != 200 && status != 404 &&
         (status || (verb == REGIONS_RESTORE && x->err == ERR_HOME_SILENT))) {
         call->http.method = s->method;

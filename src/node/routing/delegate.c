@@ -1,11 +1,11 @@
-/* Handles calls that run in this region but must write in the home region. There are three cases.
- * A drained region cannot record a logout. The first request of an OIDC user creates that user. A
- * Vault request is authorized with a region-local token, but its transaction may write both a token
- * and a key of the home region.
+/* Handles calls that run in this region but must write in the home region. This happens for a
+ * logout in a drained region, which cannot record it. It happens for the first request of an OIDC
+ * user, which creates that user. And it happens for a Vault request whose transaction writes both a
+ * region-local token and a key of the home region.
  *
- * The node sends only the home region's portion of the command, waits until the result has been
- * replicated back, and then writes the local portion. The home region's response body is an error
- * code, which is "precondition" if the transaction's conditions failed. */
+ * The node sends the home region its portion of the command, waits until the result has been
+ * replicated back, and then writes the local portion. The body of the home region's response is an
+ * error code, which is "precondition" if the transaction's conditions failed. */
 #include "core/keys/keys.h"
 #include "node/routing/routing_int.h"
 
@@ -36,8 +36,8 @@ static struct kv_compare by_value(const struct kv *kv, struct kv_compare c)
     return c;
 }
 
-/* Returns the comparisons and writes of the transaction that belong to another region if `remote`
- * is set, or else the local ones. */
+/* Returns one part of a transaction that spans regions. If `remote` is set, that is the comparisons
+ * and writes for the other region; otherwise it is the local ones. */
 static struct request split_txn(struct call *call, struct request r, bool remote)
 {
     const struct machine *m = &call->node->machine;
@@ -124,8 +124,8 @@ bool delegate_write_to_home(struct call *call, const struct request *r)
     x->target = arena_copy(&call->arena, place.home);
     x->answered = on_home_response;
     session_track_key(x, HOME_KEY, SPAN_NONE);
-    /* Clear the key that session_track_key has set. If this write is part of a login, the client's
-     * actual request must then be routed by its own key. */
+    /* Clear the key that session_track_key has just set. This write may be part of a login, and the
+     * client's actual request that follows must be routed by its own key. */
     x->key = SPAN_NONE;
     forward_request(x, &request, r->author, FORWARD_MS);
     return true;
@@ -150,8 +150,8 @@ static void on_applied(struct call *call, const struct reply *reply)
 
 static const struct work_ops command_ops = { .replied = on_applied, .problem = write_error_code };
 
-/* For the store keys that hold the seal's key rings, converts value comparisons into comparisons
- * with this region's revisions. The sending region did the reverse (by_value). A user who writes a
+/* Replaces value comparisons on the seal's store keys with comparisons of this region's revisions.
+ * This undoes by_value, which the sending region applied. It is needed because a user who writes a
  * secret may compare the revisions of these keys, but would need read permission to compare their
  * values. */
 static void seal_by_revision(struct call *call, struct kv_txn *t)

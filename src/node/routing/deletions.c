@@ -1,6 +1,6 @@
-/* Protects against mass deletion. A user who deletes more than 1,000 keys and more than a tenth of
- * a replication group's keys within a minute must confirm the number. Each member counts only the
- * requests that it receives. */
+/* Protects against mass deletion. A user must confirm the number of keys if their deletions within
+ * one minute exceed both 1,000 keys and a tenth of a replication group's keys. Each member counts
+ * only the requests that it receives. */
 #include "base/hash.h"
 #include "core/keys/keys.h"
 #include "node/routing/routing_int.h"
@@ -18,8 +18,8 @@ struct deleter {
     uint32_t counts[WINDOW_S];
 };
 
-/* Finds or creates the deletion counters for `who`, a hash of user and group, and clears the counts
- * that are older than the window. */
+/* Finds or creates the deletion counters for `who`, a hash of the user and the replication group.
+ * Clears the counts that are too old for the counting window. */
 static struct deleter *deleter_of(struct node *n, uint64_t who)
 {
     struct federation *f = n->state.federation;
@@ -59,7 +59,8 @@ bool mass_delete_guard_allows(struct regional *x, struct span user, const struct
     struct node *n = x->call->node;
     int64_t count = (int64_t)v->deletions, recent = 0;
     uint64_t key = hash_bytes(v->key, 0);
-    /* A write that is retried after a conflict has deleted nothing yet, so it counts only once. */
+    /* If this write is a retry after a conflict, do not count its deletions again. The first
+     * attempt was counted, but deleted nothing. */
     int64_t counted = key == x->counted_key ? x->counted_deletions : 0;
     if (count <= x->confirm_deletions || count <= counted)
         return true;

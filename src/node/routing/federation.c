@@ -1,5 +1,5 @@
-/* The federation subsystem, calls that wait for records from other regions, and response
- * helpers. */
+/* Sets up the federation subsystem, and lets calls wait for records from other regions. Also has
+ * helpers for responses. */
 #include "node/routing/routing_int.h"
 
 struct regional *routing_get_call_state(struct call *call)
@@ -50,8 +50,8 @@ void routing_wait_until(struct regional *x, bool (*ready)(struct regional *x), i
     work_push(x->call, &x->work, &waiting);
 }
 
-/* Wakes the calls whose wait is over. They resume from their timers, so the list does not change
- * during this loop. */
+/* Schedules the calls whose wait is over. They are resumed by a timer and not directly, so that the
+ * list cannot change during this loop. */
 static void on_replication_progress(struct node *n)
 {
     const struct federation *f = n->state.federation;

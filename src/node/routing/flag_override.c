@@ -4,9 +4,9 @@
  * region-local keys under "confman/pending/". These overrides are served in place of the flags
  * (core/rollout/override.c).
  *
- * Once the home region is back, the leader asks it, as the same user, to switch off the flag's
- * newest definition. The override is deleted only when this region's copy shows the flag as off or
- * deleted, so the flag is never on in between. */
+ * Once the home region is back, our leader sends it a request, on behalf of the original user, that
+ * switches the flag off there. The override is deleted only when this region's replicated copy of
+ * the flag is off or deleted, so the flag is never on in between. */
 #include "base/format.h"
 #include "core/flagset/flagset.h"
 #include "core/rollout/rollout.h"
@@ -26,7 +26,8 @@ enum {
     CLOCK_MARGIN_MS = 2000, /* the home region's clock may be this far behind ours */
 };
 
-/* The stored flag that an environment has or inherits, or NULL. */
+/* Returns the stored definition of the flag `key`, from its own environment or an inherited one.
+ * Returns NULL if there is none. */
 static const struct kv_version *stored_flag(struct node *n, struct span key)
 {
     struct span environment, name;
@@ -36,7 +37,8 @@ static const struct kv_version *stored_flag(struct node *n, struct span key)
                         NULL);
 }
 
-/* The override that an environment has or inherits, or NULL. */
+/* Returns the override that applies to the flag `key`, either in its own environment or through an
+ * inherited one. Returns NULL if there is none. */
 static const struct kv_version *served_override(struct node *n, struct span key)
 {
     const struct kv *kv = n->machine.kv;
@@ -56,8 +58,9 @@ static const struct kv_version *served_override(struct node *n, struct span key)
 }
 
 /* True if the flag stays off when the region-local `override` is removed and `definition` is served
- * instead. A flag with its kill switch set serves its default variant, which can be true. So if the
- * override is disabled or serves false, the same must hold for `definition`. */
+ * instead. Being switched off is not always enough: a flag with its kill switch set serves its
+ * default variant, which can be true. So if the override is disabled or serves false, `definition`
+ * must also be disabled or serve false. */
 static bool stays_off(struct span definition, const struct kv_version *override,
                       struct arena *arena)
 {
@@ -93,9 +96,10 @@ static bool is_put_below(const struct kv_op *op, enum keys_name row)
     return op->type == KV_OP_PUT && span_starts(op->put.key, keys_prefix(row));
 }
 
-/* Returns the error for a request that could not switch a flag off locally. Normally that is `e`.
- * If the request was first sent to the home region and got no response, it may have taken effect
- * there. ERR_HOME_SILENT is then kept, because a 503 would promise that nothing was written. */
+/* Returns the error to report when a flag could not be switched off locally: `e`, or
+ * ERR_HOME_SILENT if the request was first sent to the home region and got no response. In that
+ * case the request may have taken effect there, and a 503 would wrongly promise that nothing was
+ * written. */
 static enum err refusal(const struct call *call, enum err e)
 {
     return call->regional->err == ERR_HOME_SILENT ? ERR_HOME_SILENT : e;
@@ -132,9 +136,9 @@ static void append_compare(struct kv_txn *txn, struct kv_compare compare, struct
     txn->compares = all;
 }
 
-/* Makes `txn` fail if any region-local flag override changes before it is applied; the request is
- * then validated again. This is needed only if `txn` switches off a flag that will still serve a
- * variant other than false. The validation of such a write depends on the existing overrides. */
+/* Adds a compare that fails `txn` if any region-local flag override changes before it is applied.
+ * The request is then validated again. The compare is omitted if every flag that `txn` switches off
+ * will serve false, because the validation of such a write does not depend on other overrides. */
 static enum err require_unchanged_overrides(struct call *call, struct kv_txn *txn)
 {
     bool serves = false;
@@ -176,8 +180,8 @@ enum err flag_override_rewrite_as_local(struct call *call, struct request *r)
     }
     r->txn.success = ops;
     r->txn.n_success = count;
-    /* Do not store an unauthenticated author name, because the home region later executes the write
-     * as that user. */
+    /* Store the author's name only if it was authenticated, because the home region later executes
+     * the write as that user. */
     if (!r->auth_revision && !call->node->params.client_cert_auth)
         r->author = SPAN_NONE;
     r->auth_revision = REQUEST_BY_NODE;
@@ -211,9 +215,9 @@ static bool is_off_for_everybody(struct node *n, const struct kv_version *flag,
            !rollout_find_by_changed_key(active, kv_key(flag));
 }
 
-/* True if the region-local override that keeps a flag off can be deleted, because the replicated
- * flag is now off or deleted. Also true if the replicated flag was switched off after the override
- * was written and is on again now. Someone has then deliberately enabled it. */
+/* True if a region-local override, which keeps a flag off, can be deleted. That is the case if the
+ * replicated flag is now off or deleted. It is also the case if the flag was switched off and on
+ * again since the override was written, because someone has then enabled it on purpose. */
 static bool is_obsolete(struct node *n, const struct kv_version *override, struct span key)
 {
     const struct kv_version *now = stored_flag(n, key), *history[HISTORY_MAX];
@@ -237,8 +241,8 @@ static void end_override(struct node *n, const struct kv_version *override, stru
     txn_require_mod_revision(&t, pending, override->mod_revision);
     txn_delete(&t, pending, SPAN_NONE);
     txn_delete(&t, reason_key(key, &n->turn), SPAN_NONE);
-    /* Write the bare prefix key, so that its revision records when the last override ended.
-     * rollout_index_reset reads it after a restart. */
+    /* Write the key that consists of only the KEYS_PENDING prefix. Its revision records when the
+     * last flag override ended, which rollout_index_reset needs after a restart. */
     txn_put(&t, keys_prefix(KEYS_PENDING), &empty);
     const struct kv_version *now = stored_flag(n, key);
     if (!now || !is_off_for_everybody(n, now, override))
@@ -249,7 +253,8 @@ static void end_override(struct node *n, const struct kv_version *override, stru
         audit_log_internal_write(n, &r, "regions");
 }
 
-/* Returns the body of a POST /v1/txn that switches the flag's current definition off. */
+/* Returns the body of a POST /v1/txn request that rewrites the flag's current definition so that
+ * the flag is off. */
 static struct span build_change(struct node *n, const struct kv_version *override, struct span key)
 {
     const struct kv_version *now = stored_flag(n, key);
@@ -345,8 +350,9 @@ static bool home_is_back(struct node *n, struct region_place place)
            region_staleness_ms(n, place.home, place.group) < REGION_AWAY_MS;
 }
 
-/* True if this region's copy of the flags is at least as recent as the override. An older copy may
- * show the flag as off although the home region had already switched it on. */
+/* True if this region has received all flag changes that the home region made before the override
+ * was written. An older copy may show the flag as off although the home region had already switched
+ * it on. */
 static bool copy_is_newer(struct node *n, struct region_place place,
                           const struct kv_version *override)
 {

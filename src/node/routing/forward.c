@@ -214,8 +214,8 @@ void forward_call(struct regional *x, struct span region, int64_t timeout_ms,
     forward_request(x, &r, proven_user(call, &who), timeout_ms);
 }
 
-/* The other region knows only the caller's name, so it cannot notice that the credential has
- * expired or was revoked during a blocking query. */
+/* Checks that the credential of a forwarded blocking query has not expired or been revoked. The
+ * region that runs the query cannot check this, because it knows only the caller's name. */
 static enum err recheck_caller(struct call *call)
 {
     struct request who = { .type = REQUEST_TXN };
@@ -227,7 +227,8 @@ void forward_reauthorize(struct node *n)
 {
     const struct federation *f = n->state.federation;
     for (size_t i = f->blocking.n; i-- > 0;) {
-        /* Ending a call can close its connection, which removes other calls from the list. */
+        /* The list may have shrunk: ending a call can close its connection, which removes other
+         * calls too. */
         if (i >= f->blocking.n)
             continue;
         struct call *call = f->blocking.items[i]->call;
@@ -329,8 +330,8 @@ struct incoming {
     struct incoming *next, **link;
 };
 
-/* Builds the error that replaces a response too large for one frame. If the request was a write,
- * the error must not suggest a retry. */
+/* Builds the error for a response that is too large for one frame. If the request was a successful
+ * write, the error says that it was executed, so that the client does not retry it. */
 static struct feed_answer size_refusal(const struct call *call, int status)
 {
     const enum err e = ERR_ANSWER_TOO_LARGE;
@@ -399,13 +400,13 @@ static enum err admit(struct regional *x)
     if (!http_header_find(r, HOPS_HEADER, &value) || !number_read(value, &x->hops))
         return ERR_BAD_REQUEST;
     bool sender_has_auth = http_header_find(r, AUTH_HEADER, &value) && span_is(value, "1");
-    /* Refuse if only the sending region has authentication enabled, because it relies on this
-     * region to check the caller's permissions. */
+    /* If authentication is disabled here but enabled in the sending region, refuse the request. The
+     * sender relies on us to check the caller's permissions. */
     if (!auth_enabled(n->machine.auth))
         return sender_has_auth ? ERR_HOME_OPEN : ERR_OK;
     /* Refuse a forwarded log command (METHOD_COMMAND) if the sending region has authentication
-     * disabled. For these requests we rely on the sender to authorize the caller, and such a sender
-     * allows everyone. */
+     * disabled. We rely on the sender to authorize such commands, and without authentication it
+     * would allow anyone. */
     return !sender_has_auth && span_is(r->method, METHOD_COMMAND) ? ERR_REGION_AUTH_OFF : ERR_OK;
 }
 

@@ -32,8 +32,8 @@ static bool awaits_copy(const struct call *call, struct span key)
     return region_key_awaits_initial_sync(call->node->machine.region, key);
 }
 
-/* True if this region has been removed from the federation. It has then deleted its copy of the
- * shared data or, if it was expelled, receives no more changes. */
+/* True if this region has been removed from the federation. Its copy of the shared data is then
+ * unusable: the copy has been deleted or, after a forced removal, is no longer updated. */
 static bool is_removed(const struct call *call)
 {
     return region_get_key_placement(call->node->machine.regions, HOME_KEY).may == REGION_ABSENT;
@@ -43,8 +43,8 @@ static bool is_removed(const struct call *call)
  * must not be forwarded. */
 static void classify(struct regional *x, struct span key, struct span range_end)
 {
-    /* session_track_key copies the key into the call's arena if `x->key` is empty. Set a
-     * placeholder to prevent that, or a long-lived stream would grow with every watch. */
+    /* Set `x->key` to a placeholder. If it were empty, session_track_key would copy each watched
+     * key into the call's arena, and a long-lived stream's memory would keep growing. */
     x->key = HOME_KEY;
     x->groups = x->absent = 0;
     x->arriving = x->incomplete = x->unopened = x->homed_elsewhere = false;
@@ -72,7 +72,8 @@ static bool is_ready(struct regional *x)
     return !table_is_outdated(x) && !awaits_home(x) && session_is_caught_up(x);
 }
 
-/* Returns false if the call has been rejected. */
+/* Checks that this region can serve the read with the requested consistency. If not, rejects the
+ * call and returns false. */
 static bool check(struct regional *x)
 {
     if (table_is_outdated(x))
@@ -130,14 +131,17 @@ bool routing_defer_read_if_stale(struct call *call, void (*go_on)(struct call *c
         return true;
     }
     struct regional *x = routing_get_call_state(call);
-    /* A Vault request can still be unauthenticated here, because its token is checked later. */
+    /* An unauthenticated caller gets no session token. A Vault request can still be unauthenticated
+     * here, because its Vault token is checked later. */
     x->anonymous = !routing_is_authenticated(call);
     x->reads = !call_vault(call);
     wait_until_ready(x, HOME_KEY, SPAN_NONE, go_on, check_and_resume);
     return true;
 }
 
-/* xDS clients reconnect by themselves, so a stream does not wait for the region to catch up. */
+/* Checks that this region's data is recent enough for an xDS stream. If not, rejects the call and
+ * returns false. It does not wait for the region to catch up, because xDS clients reconnect by
+ * themselves. */
 bool routing_check_stream_freshness(struct call *call)
 {
     if (!demands_consistency(call) || !routing_is_authenticated(call))
@@ -150,10 +154,10 @@ bool routing_check_stream_freshness(struct call *call)
 
 /* ---- REST ---- */
 
-/* True if the request subscribes to configs or drafts, which are replicated between regions, so
- * that its session token must be checked. Opening a WebSocket always counts, because its later
- * messages have no headers for a token. Opening an SSE stream without a subscription does not,
- * because each later POST has its own token. */
+/* True if the request's session token must be checked, because it subscribes to configs or drafts,
+ * which are replicated between regions. Always true when opening a WebSocket, because its later
+ * messages have no headers that could carry a session token. False when opening an SSE stream
+ * without a subscription, because each later POST carries its own. */
 static bool subscribes_to_shared_keys(const struct call *call)
 {
     const struct push_message *m = call->rest->push;
@@ -261,7 +265,7 @@ bool routing_defer_watch_if_stale(struct call *call, const struct request *r, st
             return false;
         x->reads = true;
         classify(x, r->watch.key, r->watch.range_end);
-        /* If too many calls are waiting already, this one is checked without waiting. */
+        /* If too many calls are already waiting, accept or reject this watch at once. */
         if (is_ready(x) || call->node->state.federation->waiting.n >= CALLS_MAX)
             return !check(x);
         wait_until_ready(x, r->watch.key, r->watch.range_end, NULL, replay_messages);

@@ -1,14 +1,14 @@
-/* Implements consistency=GLOBAL_QUORUM. Once node/replication allows the request to run, this
- * member forwards the request to itself. That captures the response of any API, so that it can be
- * held back until a majority of regions has confirmed it. */
+/* Implements consistency=GLOBAL_QUORUM, where the response must be held back until a majority of
+ * regions has confirmed it. Once node/replication allows the request to run, this member forwards
+ * the request to itself. Forwarding captures the response in the same way for every API. */
 #include "node/routing/routing_int.h"
 
 struct quorum_call {
     struct work work;
     struct region_rounds *rounds;
     uint32_t group;
-    /* The time of the last change to a prefix's replication rule (the region table's `cut`), as of
-     * the start of the vote. A different value later means that a rule changed during the vote. */
+    /* The region table's `cut` (the time of the last change to a prefix rule) when the vote
+     * started. It is used to detect that a rule changed during the vote. */
     uint64_t cut;
 };
 
@@ -100,8 +100,8 @@ static bool prefix_left_group(const struct regional *x, uint32_t group)
                            span_equal(regions_current_table(r)->target.prefix, place.rule)));
 }
 
-/* True if a change of the region table has invalidated the votes collected so far. For a read that
- * may span several prefixes, a change to any prefix's rule does so. */
+/* True if a change of the region table has invalidated the votes collected so far. If the request
+ * is a read that may span several prefixes, every change of a prefix rule invalidates them. */
 static bool votes_are_void(const struct regional *x)
 {
     const struct region_table *t = regions_current_table(x->call->node->machine.regions);
@@ -168,9 +168,9 @@ void quorum_begin_request(struct regional *x)
         call_end(call, ERR_QUORUM_KEYS);
         return;
     }
-    /* Reject the request if this cluster is on standby, for example after a restore. The vote
-     * cannot be relied on to stop it: if only this region stores the keys, no other region is
-     * asked. */
+    /* Reject the request if this cluster is on standby, for example after a restore. The quorum
+     * vote would not always reject it: if only this region stores the keys, no other region
+     * votes. */
     if (routing_reject_on_standby(call, ERR_QUORUM_UNREACHABLE))
         return;
     if (n->state.federation->n_forwarded >= CALLS_MAX) {

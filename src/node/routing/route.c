@@ -115,9 +115,9 @@ static void on_fenced(struct regional *x)
     call_end(x->call, ERR_REGION_FENCED);
 }
 
-/* Handles a call whose keys currently have no writable home region. A request that switches flags
- * off runs locally, because a move to an unreachable region does not finish and must not block a
- * kill switch. */
+/* Handles a call whose keys have no writable home region, because the home is moving or still
+ * joining. The call fails, unless it switches flags off; that runs locally. A move to an
+ * unreachable region never finishes, and must not block a kill switch. */
 static void on_no_home(struct regional *x, struct region_place place)
 {
     enum err e = place.may == REGION_MOVING ? ERR_REGION_MOVING : ERR_REGION_JOINING;
@@ -152,9 +152,9 @@ static void route(struct regional *x)
     struct region_place place = place_of(x);
     bool is_long = call->rest && call->rest->change &&
                    (call->rest->change->import || call->rest->change->gathers);
-    /* Handle a retry locally if this region has applied the write's first attempt. The home region
-     * may have discarded that attempt when this region was removed from the federation, and would
-     * then execute the retry as a new write. */
+    /* Do not forward a retry if this region has already applied the write's first attempt. If this
+     * region was removed from the federation meanwhile, the home region may have discarded that
+     * attempt. It would then execute the retry as a new write. */
     bool forwards = x->forwardable && place.may == REGION_ELSEWHERE && !earlier_attempt(x);
     if (place.may == REGION_ABSENT)
         refuse_absent(call, x->key);
@@ -187,7 +187,9 @@ static struct span crdt_type_of(const struct call *call)
     return rule && rule->type ? span_text(region_type_name(rule->type)) : SPAN_NONE;
 }
 
-/* Without the header, a put expects the type that its key has on arrival, because it may wait. */
+/* Records the CRDT type that a REST call expects its key to have. The client can name it in
+ * POLICY_HEADER. Otherwise a write expects the key's current type, so that a change of type while
+ * the call waits is detected. */
 static void note_expected_type(struct call *call)
 {
     struct span type = SPAN_NONE;
@@ -211,7 +213,8 @@ static bool refuse_other_type(struct call *call)
 
 /* ---- the hooks ---- */
 
-/* Derives the request ID from an idempotency key, which is scoped to its user and request line. */
+/* Derives the request ID by hashing the client's idempotency key with the user, method, path and
+ * query. The same key thus gives different IDs for different users or requests. */
 static void derive_request_id(struct regional *x, const struct http_request *r, struct span key)
 {
     struct request who = { .type = REQUEST_TXN };
@@ -229,8 +232,8 @@ static void derive_request_id(struct regional *x, const struct http_request *r, 
     buf_close(&b);
 }
 
-/* A global quorum write always gets an idempotency key, so that the client can query its
- * outcome. */
+/* Derives the call's request ID from its idempotency key. If a global quorum write has no such key,
+ * one is generated, so that the client can later query the write's outcome. */
 static void assign_request_id(struct regional *x, const struct http_request *r)
 {
     char key[2 * REGION_REQUEST_BYTES + 1];
@@ -282,9 +285,9 @@ static bool wants_home(const struct call *call)
            (call->rest && call->rest->consistency == CONSISTENCY_HOME);
 }
 
-/* Rejects a consistent request for a prefix that is about to be shared, and returns true if it did.
- * Other regions may already share the prefix while its keys still look local here, so the request
- * would miss their writes. The same holds for a prefix that is moving to another group. */
+/* Rejects a request that needs cross-region consistency if its prefix is about to be shared, or is
+ * moving to another replication group. Returns true if it did. Other regions may already have made
+ * that change and written to the prefix, and the request would miss their writes. */
 static bool refuse_arriving(const struct regional *probe)
 {
     struct call *call = probe->call;
@@ -296,7 +299,8 @@ static bool refuse_arriving(const struct regional *probe)
     return true;
 }
 
-/* Fills in what a REST request touches, according to the current region table. */
+/* Records in `x` which keys and replication groups a REST request accesses, according to the
+ * current region table. */
 static void classify_rest(struct regional *x)
 {
     const struct rest_call *c = x->call->rest;
@@ -376,7 +380,8 @@ static void decode_again(struct call *call)
     call_decode_and_dispatch(call, call->regional->message);
 }
 
-/* Fills in what an etcd API request touches, according to the current region table. */
+/* Records in `x` which keys and replication groups an etcd API request accesses, according to the
+ * current region table. */
 static void classify_message(struct regional *x, const struct request *r)
 {
     struct call *call = x->call;
@@ -386,7 +391,7 @@ static void classify_message(struct regional *x, const struct request *r)
     x->forwardable = wants_home(call) || (call_requests_region_quorum(call) && !x->reads);
     if (!x->forwardable || x->reads || (!x->groups && !x->key.len))
         return;
-    /* The written keys determine the home region, and must all have the same one. */
+    /* Find the home region from the written keys. All of them must have the same home region. */
     enum err e = machine_check_region_access(&call->node->machine, r, &v);
     x->forwardable = e != ERR_REGION_MIXED && v.home.len;
     if (x->forwardable && !request_of_auth(r->type))
@@ -466,8 +471,8 @@ static bool on_home_moved(struct call *call, enum err e)
     if (e != ERR_REGION_ELSEWHERE && e != ERR_REGION_MOVING)
         return false;
     struct regional *x = routing_get_call_state(call);
-    /* A REST call that was never routed is classified now. It skipped routing because an outdated
-     * region table showed its key as region-local. */
+    /* Classify the REST call now if it has skipped routing. That happens when an outdated region
+     * table showed its key as region-local. */
     if (call->rest && !call_vault(call) && !x->go_on) {
         classify_rest(x);
         assign_request_id(x, &call->http);
@@ -539,7 +544,8 @@ static bool prepares_keys(const struct call *call, const struct request *r)
     return false;
 }
 
-/* Only the first write of a call carries the call's request id. */
+/* Attaches the call's request id to the write `r`, unless an earlier write of this call was already
+ * applied with that id. */
 static void attach_request_id(struct regional *x, const struct machine *m, struct request *r)
 {
     if (x->has_id && !(x->proposed && region_find_request_revision(m->region, x->id)))
@@ -557,15 +563,17 @@ static bool on_propose_shared(struct call *call, struct request *r)
     struct regional *x = routing_get_call_state(call);
     if (await_lease(x, r, &v, e))
         return true;
-    if (call_vault(call)) /* Vault clients can confirm deletions only with a header */
+    /* Read the headers, which are a Vault client's only way to confirm a large deletion. */
+    if (call_vault(call))
         on_head(call, &call->http);
     session_track_key(x, request_of_auth(r->type) ? HOME_KEY : v.key, SPAN_NONE);
     if ((e != ERR_OK || v.deletions) && call_reauthorize_kv_request(call, r) != ERR_OK)
-        /* Leave an unauthorized write to the state machine, which denies it. The errors below could
-         * reveal how many keys the range has. */
+        /* Do not reject an unauthorized write here; the state machine will deny it. The errors
+         * below could reveal to the caller how many keys the range has. */
         return false;
-    /* A range that is too large for one replication record is deleted in steps, but the
-     * mass-deletion limit applies to its total key count. */
+    /* ERR_REGION_MANY means that the range is too large for one replication record. It will be
+     * deleted in steps, so count all its keys now and check the total against the mass-deletion
+     * limit. */
     bool steps = e == ERR_REGION_MANY && r->type == REQUEST_DELETE;
     v.deletions = steps ? count_range(call, &r->del) : v.deletions;
     if ((e == ERR_OK || steps) && !mass_delete_guard_allows(x, r->author, &v))

@@ -1,6 +1,7 @@
-/* routing: the client-facing side of regions. It routes writes to their home region, waits for
- * session tokens, guards against mass deletion, and serves /v1/regions and /v1/conflicts.
- * node/replication replicates the data; node/call calls the hooks. */
+/* routing: the client-facing side of regions. It routes writes to their home region, delays
+ * requests until the writes in their session token have arrived, guards against mass deletion, and
+ * serves /v1/regions and /v1/conflicts. node/call enters it through hooks. The data itself is
+ * replicated by node/replication. */
 #pragma once
 #include "node/host/host.h"
 #include "node/call/call.h"

@@ -22,8 +22,8 @@ enum {
     CONSUL_CALLS_MAX = CALLS_MAX / 2,
 };
 
-/* A sample key for looking up the home region of confman's own data, which all has the same
- * home. */
+/* Any key of confman's own data, used to look up that data's home region. All such keys have the
+ * same home region. */
 #define HOME_KEY SPAN("confman/config/")
 #define HOPS_HEADER "x-confman-hops"
 #define ID_HEADER "idempotency-key"
@@ -42,12 +42,14 @@ struct federation {
     VEC(struct regional *) blocking; /* Consul queries that wait in another region */
     struct incoming *incoming;
     size_t n_incoming, n_forwarded, n_at_barrier;
-    struct buf push_token; /* see session_token_for_push */
+    struct buf push_token; /* the cached result of session_token_for_push */
     int64_t push_token_revision;
     bool caught_up; /* this member has caught up with the leader since it loaded its state */
-    struct merging *merging; /* NULL until a prefix has a webhook */
+    /* State for merging conflicts through webhooks; NULL until a prefix has a webhook. */
+    struct merging *merging;
     VEC(struct override_delivery *) deliveries;
-    struct deleter *deleters; /* NULL until a shared key is deleted */
+    /* Deletion counters for the mass-deletion limit; NULL until a shared key is deleted. */
+    struct deleter *deleters;
 };
 
 /* A call's region-related state, allocated in its arena. */
@@ -62,14 +64,16 @@ struct regional {
     /* One of the request's keys that is replicated between regions; empty if there is none. */
     struct span key;
     bool arriving; /* the call accesses a prefix that another region is about to share */
-    bool unopened; /* the call accesses a prefix whose existing keys have not all arrived */
-    /* The call accesses a newly shared prefix whose existing keys this region had not all received
-     * when the call was classified (region_key_awaits_initial_sync). */
+    /* The call has a session token, and accesses a newly shared prefix whose existing keys have not
+     * all arrived. */
+    bool unopened;
+    /* True if the call accesses a newly shared prefix, and this region was still receiving the
+     * prefix's existing keys when the call was classified (region_key_awaits_initial_sync). */
     bool incomplete;
     bool homed_elsewhere; /* the call accesses a key whose home is another region */
     bool homed_here;      /* the call accesses a key whose home is this region */
-    /* The call accesses a key whose home is moving, or whose home is this region and is still
-     * catching up. */
+    /* The call accesses a key whose home region is changing, or this region is the key's home and
+     * is still catching up. */
     bool home_in_transit;
     bool anonymous; /* the response must not have a session token */
     bool reads;
@@ -86,7 +90,8 @@ struct regional {
     bool from_here;                   /* forwarded by a member of this region */
     struct span conflict;             /* the conflict to restore in the home region */
     const struct conflict *restoring; /* the same conflict, decoded */
-    struct span crdt_type; /* the type that a REST call expects its key to have; empty if any */
+    /* The CRDT type that a REST call expects its key to have; empty if every type is accepted. */
+    struct span crdt_type;
     struct quorum_call *quorum;
     struct region_need need; /* how current this member must be for a GLOBAL_QUORUM request */
     bool forwardable;
@@ -94,7 +99,7 @@ struct regional {
     /* Runs the call in this region; NULL if the call must start again in the home region. */
     void (*go_on)(struct call *call);
     struct span message; /* the request message of a gRPC call */
-    /* Used while the call waits. */
+    /* The following fields are used while the call waits in routing_wait_until. */
     size_t place;
     struct loop_timer timer;
     bool (*ready)(struct regional *x);
@@ -148,15 +153,15 @@ bool routing_defer_read_if_stale(struct call *call, void (*go_on)(struct call *c
 bool routing_defer_rest_read_if_stale(struct call *call, void (*go_on)(struct call *call));
 bool routing_defer_watch_if_stale(struct call *call, const struct request *r, struct span message);
 bool routing_check_subscribe_freshness(struct call *call); /* false if it rejected the call */
-bool routing_check_stream_freshness(struct call *call);    /* likewise */
+bool routing_check_stream_freshness(struct call *call);    /* false if it rejected the call */
 
 /* ---- barrier.c ---- */
 
 bool read_barrier_may_be_needed(
     const struct call *call); /* a cheap precheck; false for most requests */
-/* Makes the call wait for a read index if needed. `routing` describes the request according to the
- * current region table (key, reads, forwardable). Returns true if the call has ended, or if
- * `resume` will route it again once this member has applied the read index. */
+/* Makes the call wait for a read index if our region table may be too old to route it. `routing`
+ * describes the request according to that table. Returns true if the caller must stop: either the
+ * call has ended, or `resume` will route it again after the wait. */
 bool read_barrier_wait_if_needed(const struct regional *routing, void (*resume)(struct call *call));
 /* Sets federation.caught_up once this member has caught up with its leader after loading state. */
 void routing_update_caught_up_flag(struct node *n);
@@ -165,7 +170,9 @@ void read_barrier_on_state_dropped(struct node *n);
 /* ---- session.c ---- */
 
 enum consistency session_consistency_level(const struct call *call);
-bool call_has_session_token(const struct call *call); /* true if the call has a session token */
+/* True if the request carries a session token, which identifies the replicated writes that the
+ * client has seen. */
+bool call_has_session_token(const struct call *call);
 /* True if the call's session token refers to a newer region table than this member has applied. */
 bool session_has_newer_region_table(const struct call *call);
 /* If the call has a session token but this cluster has no region table, rejects the call and
@@ -192,14 +199,16 @@ size_t session_build_headers(struct call *call, struct http_header *out);
 /* Sends a request to x->target. x->answered is called later, with x->answer or x->err set. */
 void forward_request(struct regional *x, const struct http_request *r, struct span user,
                      int64_t timeout_ms);
-/* Forwards the call's own request on behalf of its caller. The call may be rejected instead. */
+/* Forwards the client's request to `region`, on behalf of the authenticated caller. Rejects the
+ * call if it cannot be forwarded. */
 void forward_call(struct regional *x, struct span region, int64_t timeout_ms,
                   void (*answered)(struct regional *x));
 void forward_consul_call(struct call *call, struct span region, int64_t wait_ms,
                          void (*done)(struct call *call, enum err e, const struct http_answer *a));
 /* Ends the forwarded blocking queries whose credential is no longer valid. */
 void forward_reauthorize(struct node *n);
-/* The encoded headers for a request that this member sends without a call. */
+/* Returns the encoded headers for a request that this member sends on its own behalf, and not for a
+ * client. */
 struct span forward_build_internal_headers(struct node *n, struct arena *arena);
 void forward_send_response(struct regional *x); /* sends the response or the error to the client */
 void forward_handle_incoming(struct node *n, struct region_caller caller, struct span from,
@@ -262,11 +271,11 @@ bool conflict_is_on_active_keyring(struct call *call, const struct region_confli
  * losing write. */
 void conflict_archive_replaced_keyring(struct call *call, const struct region_conflict *c,
                                        struct txn *t);
-/* True if the conflict's losing write can be fully restored just by saving its encryption keys.
- * Otherwise refuses the call and returns false. */
+/* True if encryption keys are all that the conflict has lost, so that saving those keys fully
+ * restores the losing write. Otherwise refuses the call and returns false. */
 bool conflict_can_merge_keyring(struct call *call, const struct region_conflict *c);
-/* Adds to t a write that keeps the encryption keys of a conflict, if it has any. Returns false if
- * it has refused the call. */
+/* Adds to `t` a write that saves the conflict's encryption keys, if any, in the key archive. On
+ * failure, refuses the call and returns false. */
 bool conflict_archive_encryption_keys(struct call *call, const struct region_conflict *c,
                                       struct txn *t);
 
@@ -274,6 +283,6 @@ bool conflict_archive_encryption_keys(struct call *call, const struct region_con
 
 /* A page of conflicts ends once it has reached this size. */
 enum { CONFLICTS_PAGE_BYTES_MAX = 4 << 20 };
-/* Continues a request in the other regions, and responds. `body` is this region's response, or
- * empty if it does not have the conflict. */
+/* Sends a conflicts request to the other regions after it has run here, and then responds to the
+ * client. `body` is this region's response, or empty if this region does not have the conflict. */
 void conflicts_query_other_regions(struct call *call, struct span body);

@@ -43,8 +43,8 @@ bool session_reject_if_not_federated(struct call *call)
 
 /* ---- the groups that a call touches ---- */
 
-/* Returns the group's bit, or 0 if it is unknown. Groups are never removed, so their indexes are
- * stable. */
+/* Returns a mask with the bit of the replication group's index in the region table, or 0 if the
+ * group is unknown. The index never changes, because groups are never removed. */
 static uint32_t bit_of(const struct regional *x, uint32_t group)
 {
     const struct region_table *t = table_of(x);
@@ -72,9 +72,9 @@ static bool awaits_existing_keys(const struct regional *x, struct region_place p
 }
 
 /* True if the key's prefix may have moved to another replication group without this member knowing.
- * The sign of this is a session token with an entry for another group, from a newer region table
- * than ours. Catching up in the old group would then not guarantee that the client sees its own
- * writes. */
+ * We suspect that if the session token comes from a newer region table than ours and has an entry
+ * for another group. Waiting for the old group's records would then not guarantee that the client
+ * sees its own writes. */
 static bool may_have_changed_group(const struct regional *x, struct region_place place)
 {
     const struct region_table *t = table_of(x);
@@ -87,7 +87,8 @@ static bool may_have_changed_group(const struct regional *x, struct region_place
     return false;
 }
 
-/* Returns true if the key is shared. */
+/* Records in `x` how the key is replicated: its replication group, and the state of its home
+ * region. Returns true if the key is shared between regions. */
 static bool track_one_key(struct regional *x, struct span key)
 {
     const struct machine *m = &x->call->node->machine;
@@ -127,7 +128,7 @@ void session_track_key(struct regional *x, struct span key, struct span range_en
     for (size_t i = 0; i < t->n_rules; i++)
         track_prefix_in_range(x, t->rules[i].prefix, key, range_end);
     /* Some reserved prefixes under "confman/" are shared between regions and others are not, so
-     * check each shared one. */
+     * track each shared one separately. */
     for (size_t i = 0; span_starts(key, SPAN("confman/")) && i < KEYS_COUNT; i++)
         if (keys_rows[i].region != KEYS_REGION_LOCAL)
             track_prefix_in_range(x, keys_rows[i].prefix, key, range_end);
@@ -207,8 +208,9 @@ bool session_is_caught_up(struct regional *x)
     return e == ERR_OK || e == ERR_REGION_ABSENT;
 }
 
-/* Counts the records that the session has seen but that were lost with their region, and removes
- * them from the session token, so that the client is notified only once. */
+/* Returns how many records in the client's session token were lost together with the region that
+ * wrote them. Also removes them from the token, so that the client is told of the loss only
+ * once. */
 static uint64_t drop_lost(struct regional *x)
 {
     uint64_t all = 0;
@@ -237,8 +239,8 @@ static int64_t own_staleness_ms(const struct node *n, uint32_t group)
     return incomplete ? REGION_NEVER_MS : 0;
 }
 
-/* Returns the largest staleness among the regions of the groups that the call accesses, and sets
- * *worst to that region. If `only` names a region, the other remote regions are ignored. */
+/* Returns the staleness of the stalest region in the replication groups that the call accesses, and
+ * sets *worst to its name. If `only` names a region, the other remote regions are ignored. */
 static int64_t staleness_ms(const struct regional *x, struct span only, struct span *worst)
 {
     const struct region_table *t = table_of(x);
@@ -279,9 +281,9 @@ static bool home_is_fenced(const struct regional *x)
     return x->homed_here && region_home_lease_state(x->call->node) != REGION_LEASE_HELD;
 }
 
-/* Rejects a read, and returns true, if this cluster cannot know whether its data is fresh. A
- * cluster on standby serves neither bounded-staleness reads nor reads with home consistency. A home
- * region without its lease serves no reads with home consistency. */
+/* Rejects a read and returns true if this cluster cannot know whether its data is fresh. A cluster
+ * on standby rejects reads with bounded staleness or home consistency. A home region that has lost
+ * its lease rejects reads with home consistency. */
 static bool reject_without_authority(struct regional *x, bool bounded)
 {
     bool home = x->reads && session_consistency_level(x->call) == CONSISTENCY_HOME;

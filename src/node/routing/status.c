@@ -179,7 +179,8 @@ static void on_exposure_result(void *context, const struct region_exposure *x)
     struct jsonw *w = json_response_begin(q->call, &a);
     jsonw_put_text(w, "region", q->call->rest->regions->name);
     jsonw_put_number(w, "records", (int64_t)x->records);
-    /* Conflicts and overrides are local keys, so only the region itself can count them. */
+    /* Only the region itself can count its conflicts and flag overrides, because they are stored in
+     * keys that are not replicated. */
     if (span_equal(q->call->rest->regions->name, regions_local_name(m->regions))) {
         jsonw_put_number(
             w, "conflicts",

@@ -33,8 +33,8 @@ struct search {
     struct arena *turn;
     int64_t budget;
 
-    /* The scan continues after `position`, which is "SCOPE/NAME" as in store keys. It is empty at
-     * the start of each kind of item. */
+    /* The scan continues with the items of type `kind`, after `position`. `position` is
+     * "SCOPE/NAME" as in store keys, or empty at the start of each type. */
     enum search_kind kind;
     struct buf position;
     bool inclusive; /* the key at `position` has not been visited yet */
@@ -134,8 +134,8 @@ static bool read_flag(struct search *s, struct span json, struct search_item *it
 }
 
 /* Returns the user who created the secret's newest version, or an empty span if that is unknown.
- * The key's last writer may only have deleted or re-encrypted a version, so this goes back to the
- * oldest write that contains `newest`. */
+ * That is the author of the oldest write that contains the version `newest`. Later writes may only
+ * have deleted or re-encrypted versions. */
 static struct span find_author(struct search *s, struct span key, struct secret_version newest,
                                struct secret *scratch)
 {
@@ -275,9 +275,9 @@ static struct span address_of(struct search *s, const struct catalog_instance *i
     return arena_format_span(s->turn, "%.*s:%u", SPAN_ARG(host), i->port);
 }
 
-/* Scans the service's instances, starting at s->next_instance. Returns false if some remain. Each
- * service gets a full step budget, so only a very large service is split across steps, between
- * which the catalog may change. */
+/* Scans the service's instances, starting at s->next_instance. Returns false if some remain for the
+ * next step. The catalog may change between steps, so each service gets a full step's budget, and
+ * only a very large one is split. */
 static bool scan_instances(struct search *s, const struct catalog_service *service)
 {
     const struct catalog_tags *tags = NULL;
@@ -286,7 +286,7 @@ static bool scan_instances(struct search *s, const struct catalog_service *servi
         const struct catalog_instance *i = service->instances.items[s->next_instance];
         if (s->budget-- < stop)
             return false;
-        if (!i->record) /* a cluster member, which only Consul's API lists */
+        if (!i->record) /* Skip entries for cluster members, which only Consul's API lists. */
             continue;
         s->service.instances[catalog_instance_status(i)]++;
         for (uint32_t k = 0; i->tags != tags && k < i->tags->n; k++)

@@ -18,6 +18,7 @@ bool secrets_namespace_lacks_keyring(struct node *n, struct span name);
 /* Returns the store key of the first missing key ring whose namespace still has encrypted secrets,
  * or an empty span. */
 struct span secrets_find_missing_keyring(struct node *n);
-/* False if `value` is a secret or key ring for the store key `key` that this node cannot decrypt.
- * Versions that the stored secret already has are not checked. */
+/* True if this node can decrypt `value`, a secret or key ring that is to be stored under `key`.
+ * Also true for other kinds of keys. Versions that the stored secret already has are not
+ * checked. */
 bool secrets_can_decrypt_record(struct node *n, struct span key, struct span value);

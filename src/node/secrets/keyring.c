@@ -1,5 +1,5 @@
-/* Reads and writes the permanent copies of encryption keys, which keep a conflict between regions
- * from losing a key (core/secret/keyring.h). */
+/* Reads and writes the key archive: permanent copies of encryption keys, kept so that no key is
+ * lost in a conflict between regions (core/secret/keyring.h). */
 #include <inttypes.h>
 #include "base/siphash.h"
 #include "core/keys/keys.h"
@@ -56,8 +56,8 @@ static bool was_deleted(const struct kv_range_result *deletions, const struct se
     return false;
 }
 
-/* Removes deleted transit key versions from `kept`. Another home region's copy of a key may have
- * arrived after the key was deleted. */
+/* Removes the versions of deleted transit keys from `kept`, the key rings read from the archive.
+ * They can be there if another region's archived copy arrived after the key was deleted. */
 static void drop_deleted(struct node *n, struct span at, struct kept_rings *kept)
 {
     struct kv_range_result deletions =
@@ -114,7 +114,7 @@ static bool open_with(struct node *n, const struct seal_keys *all, enum secret_p
 }
 
 /* Returns this node's seal keys, plus the older seal keys that they have replaced. If `only` is not
- * NULL, starts from just the key with that id. The caller must wipe the result. */
+ * NULL, returns just the key with that id and its predecessors. The caller must wipe the result. */
 static struct seal_keys all_seal_keys(struct node *n, const uint8_t *only)
 {
     const struct seal *s = seal_of(n);
@@ -168,7 +168,8 @@ static bool has_seal(const struct seal_keys *all, const uint8_t *id)
     return false;
 }
 
-/* True if the ring has a copy of the root key that one of the seal keys decrypts. */
+/* True if `ring` has a copy of the root key `root`, and that copy is encrypted with one of the keys
+ * in `seals`. */
 static bool has_root(const struct secret_keys *ring, const struct seal_keys *seals,
                      const struct secret_key *root)
 {
@@ -287,9 +288,10 @@ void key_archive_delete_range(struct node *n, struct txn *t, struct span from, s
         txn_delete(t, from, end);
 }
 
-/* Adds to `t` a marker with the fingerprints of a deleted transit key's versions, so that copies
- * arriving later from another region are ignored. Such copies can exist only after a forced move of
- * the home region, so no marker is written otherwise. */
+/* Adds to `t` a marker that lists the fingerprints of a deleted transit key's versions. If archived
+ * copies of those versions arrive later from another region, they are ignored. The marker is
+ * written only if the home region was ever moved by force, because no such copies exist
+ * otherwise. */
 void key_archive_record_deletion(struct node *n, struct txn *t, struct span at)
 {
     struct secret_keys ring;

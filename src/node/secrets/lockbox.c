@@ -1,4 +1,5 @@
-/* Encrypts the mesh's private keys with a dedicated key ring, which no API can address. */
+/* Encrypts the mesh's private keys with a dedicated key ring, which clients cannot use through any
+ * API. */
 #include "node/secrets/secret_int.h"
 
 static struct ring mesh_ring(void)
@@ -51,8 +52,8 @@ static bool try_keys(struct node *n, const struct secret_keys *keys, struct span
     return opened;
 }
 
-/* The ciphertext does not record its key version, so this tries every version, including the saved
- * copies (core/secret/keyring.h). */
+/* Decrypts the CA's private key. The ciphertext does not record which encryption key was used, so
+ * this tries each key of the key ring and of the key archive (core/secret/keyring.h). */
 enum err secrets_decrypt_ca_key(struct node *n, struct span bound, struct span box, struct buf *out)
 {
     struct ring ring = mesh_ring();

@@ -36,8 +36,8 @@ static enum err fail(struct seal_job *j, const char *verb, const char *why)
     return ERR_TRANSIT;
 }
 
-/* Runs the command with text as its input and replaces text with the output, minus trailing white
- * space. */
+/* Runs the KMS command with `text` as its input. Replaces `text` with the command's output, without
+ * trailing white space. */
 static enum err run_command(struct seal_job *j, const char *verb, struct buf *text)
 {
     const struct params *p = &j->node->params;
@@ -65,7 +65,8 @@ static enum err run_command(struct seal_job *j, const char *verb, struct buf *te
         out.len--;
     buf_close(text);
     *text = out;
-    /* A script run with tracing prints the key, so mask any token long enough to be part of it. */
+    /* Mask every base64 string in the error text that could be the key or a part of it. A script
+     * that runs with tracing (sh -x) prints the key. */
     for (char *at = f.why; *at;) {
         size_t n = strspn(at, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789+/");
         if (n >= 43 || (!at[n] && strlen(f.why) > PROCESS_WHY_MAX))
@@ -104,7 +105,8 @@ static enum err wrap(struct seal_job *j, struct buf *text, struct buf *scratch)
     return ERR_OK;
 }
 
-/* A newly wrapped key is trusted only after it has been unwrapped successfully once. */
+/* Wraps or unwraps the seal key, on a worker thread. After wrapping, it unwraps the result to
+ * verify that the key can be recovered. */
 void kms_run_seal_job(struct job *job)
 {
     struct seal_job *j = (struct seal_job *)job;

@@ -11,7 +11,8 @@ uint64_t secrets_seal_key_fingerprint(struct node *n, uint64_t federation)
     uint8_t id[sizeof(federation)], mac[EVP_MAX_MD_SIZE];
     unsigned len = 0;
     uint64_t proof = 0;
-    size_t key = 0; /* index of the key that decrypts the root keys, else of the newest key */
+    /* Index of the seal key that decrypts the root keys; by default, of the newest seal key. */
+    size_t key = 0;
     if (!s->n_keys || seal_read_ring(n, SPAN(SECRET_SEAL), &roots) != ERR_OK)
         return 0;
     for (size_t i = 0; roots.n && i < s->n_keys; i++)

@@ -1,9 +1,9 @@
 /* Makes all regions use the seal of the home region.
  *
  * The root keys are replicated, and record the id of the seal key that encrypts them. The seal's
- * configuration is replicated under that id, so the right one is found whichever concurrent write
- * of the root keys wins. A region's own configuration for the same seal key takes precedence,
- * because the region may use a different KMS. */
+ * configuration is replicated under that id. If two regions write the root keys concurrently, the
+ * winner's configuration can therefore always be found. A region's own configuration for the same
+ * seal key takes precedence, because the region may use a different KMS. */
 #include "base/text.h"
 #include "core/region/region.h"
 #include "core/region/table.h"
@@ -42,8 +42,9 @@ const struct kv_version *seal_find_config(struct node *n)
      * writes. */
     if (!id || describes(own, id) || (!n->machine.regions && !key_archive_count(n)))
         return own;
-    /* `own` is for a seal that was replaced or lost a conflict. The replicated configuration of a
-     * key file is empty, or missing if that file was the first seal. */
+    /* The local seal configuration `own` does not match the current seal key, because the seal was
+     * replaced or lost a conflict. Use the replicated configuration instead. If that is empty or
+     * missing, the seal is a key file, which has no configuration. */
     const struct kv_version *shared = secrets_store_get(n, shared_config_key(n, id));
     return shared && kv_value(shared).len ? shared : NULL;
 }
@@ -79,7 +80,7 @@ void seal_replicate_existing_config(struct node *n)
         return;
     txn_require_mod_revision(&t, shared_config_key(n, id), 0);
     seal_replicate_config(n, &t, id, kv_value(own));
-    (void)!replica_propose_txn(n, &t); /* the next tick tries again */
+    (void)!replica_propose_txn(n, &t); /* Ignore errors: the next tick tries again. */
 }
 
 /* ---- when the seal may change ---- */

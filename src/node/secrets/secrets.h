@@ -34,8 +34,8 @@ uint64_t secrets_seal_key_fingerprint(struct node *n, uint64_t federation);
  * must wipe it. Fails with ERR_SECRET_NOT_FOUND, ERR_SEALED or an authorization error. */
 enum err secrets_read_for_reference(struct call *call, const struct secret_ask *ask,
                                     struct span *data) MUST_CHECK;
-/* Like secrets_read_for_reference, but writes no audit record. See struct referenced_secret. */
 struct referenced_secret;
+/* Like secrets_read_for_reference, but writes no audit record. See struct referenced_secret. */
 enum err secrets_read_for_stream(struct call *call, struct referenced_secret *s) MUST_CHECK;
 /* Executes a request of /v1/secrets or /v1/seal, once the read of its key is authorized. */
 void secrets_on_rest_reply(struct call *call, const struct reply *reply);
@@ -49,8 +49,8 @@ enum seal_source {
     /* The root keys are not yet encrypted with the key in --seal-key-file. */
     SEAL_SOURCE_REPLACED_FILE,
 };
-/* Returns where members get the seal key from. With SEAL_SOURCE_FILE it also copies the key, for a
- * joining member. The seal must be open. */
+/* Returns the source of the seal key. If that is SEAL_SOURCE_FILE, also copies the seal key to
+ * `key`, so that it can be sent to a joining member. This member must be unsealed. */
 enum seal_source seal_copy_file_key(struct node *n, uint8_t key[CIPHER_KEY]);
 /* Returns the seal's settings for a new region, or ERR_SEAL_KIND if the seal is a key file. */
 enum err seal_export(struct node *n, struct span *out, const char **detail) MUST_CHECK;
@@ -68,8 +68,8 @@ enum err secrets_decrypt_ca_key(struct node *n, struct span aad, struct span cip
 
 /* ---- keys and encryption, also for the engines of node/vault ---- */
 
-/* A key ring: the versions of one key, stored under the store key `at`, each encrypted with a root
- * key. */
+/* A key ring, which holds all versions of one encryption key. Each version is encrypted with a root
+ * key. `at` is the ring's location in the store. */
 struct ring {
     struct span at;
     enum secret_purpose purpose;
@@ -120,8 +120,9 @@ struct kept_rings {
     size_t n;
 };
 struct kept_rings key_archive_read(struct node *n, struct span at);
-/* Adds to t a write that saves these keys of the ring `at` in a separate entry, which another
- * region's write cannot overwrite (core/secret/keyring.h). Does nothing without regions. */
+/* Adds to `t` a write that copies these encryption keys of the key ring `at` to the key archive,
+ * where another region's write cannot overwrite them (core/secret/keyring.h). Does nothing if the
+ * cluster is not a region. */
 void key_archive_add_keys(struct node *n, struct txn *t, struct span at,
                           const struct secret_keys *keys);
 /* Adds to t a deletion marker for the versions of this transit key, so that saved copies which
@@ -155,8 +156,8 @@ void secrets_verify_transit_keys(struct node *n, struct secrets_tally *tally);
 
 /* ---- requests of another protocol than REST ---- */
 
-/* The key that marks a secret as imported from a Vault server, by namespace and path. Such a secret
- * keeps Vault's retention rules. */
+/* Format of the store key that marks a secret as imported from a Vault server. The arguments are
+ * the namespace and the path. Such a secret keeps Vault's retention rules. */
 #define SECRETS_IMPORT_MARK "confman/vault/data/%s/imported/%s"
 
 /* Callbacks that encode the outcome of a secrets request. An API installs them in

@@ -1,6 +1,7 @@
-/* Unseals a state that was loaded from a backup, and decrypts all its encrypted data. The node is
- * not running: it has only its parameters, its state machine and this subsystem. A running node
- * checks single records in the same way before it restores them from a conflict. */
+/* Verifies that encrypted data can be decrypted. For a backup, it unseals the loaded state and
+ * decrypts everything. That node is not running: it has only its parameters, its state machine and
+ * this subsystem. A running node uses the same code to check a single record before restoring it
+ * from a conflict. */
 #include <stdio.h>
 #include "node/secrets/check.h"
 #include "node/secrets/secret_int.h"
@@ -197,7 +198,8 @@ static bool can_decrypt_ring(struct node *n, enum secret_purpose purpose, struct
                              struct span value)
 {
     struct secret_keys keys;
-    /* An archived root key is not enough: no first root key can be created once a ring exists. */
+    /* Require the root key ring itself, even if the key archive has a copy of the root key. A
+     * missing root key ring cannot be created again once another key ring exists. */
     bool good = secrets_store_get(n, SPAN(SECRET_SEAL)) &&
                 secret_keys_read(value, &n->turn, &keys) == ERR_OK;
     for (size_t i = 0; good && i < keys.n; i++)

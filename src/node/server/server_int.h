@@ -30,5 +30,6 @@ void server_register_subsystems(struct node *n);
 void server_shutdown_tick(struct node *n); /* called every second during shutdown */
 /* Creates a node that has neither data nor sockets. Logs an invalid setting, and returns NULL. */
 struct node *server_open_subsystems(const struct params *p);
-/* Returns false if the member would not start or unseal. The process must exit afterwards. */
+/* Runs the startup checks without starting the server. Returns false if the member would fail to
+ * start or unseal. The process must exit afterwards. */
 bool server_dry_run_startup(struct params *p);

@@ -34,7 +34,8 @@
 #include "node/streams/streams.h"
 #include "node/rest/rest.h"
 
-/* Requests another iteration if sent output has made space for lagging watchers. */
+/* The server's work in each event loop iteration. Returns true, which requests another iteration,
+ * if sending output has freed queue space that lagging watchers can use. */
 static bool server_on_iteration(struct node *n)
 {
     if (n->machine.applied_index >= replica_last_index_at_startup(n))

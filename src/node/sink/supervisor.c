@@ -16,8 +16,10 @@ struct child {
     struct node *node;
     char name[FEED_NAME_MAX + 1]; /* "" if the slot is free */
     char path[PARAM_TEXT_MAX + FEED_NAME_MAX + 8];
-    bool listed;    /* the file was present at the last scan */
-    int64_t stamp;  /* change stamp of the file when the child started */
+    bool listed; /* the file was present at the last scan */
+    /* The file's cipher_file_stamp when the child started; a new value means that the file has
+     * changed. */
+    int64_t stamp;
     int id, output; /* id is the process id; 0 if not running */
     int ending;     /* ticks since the child was asked to stop */
     int64_t started_ms, delay_ms;
@@ -27,7 +29,8 @@ struct child {
 
 struct sinks {
     struct child children[SINKS_MAX];
-    size_t ignored, ignored_before; /* sink files that cannot be run */
+    /* Number of sink files that cannot be run, in this scan and in the previous one. */
+    size_t ignored, ignored_before;
 };
 
 static void reap(struct child *c)
@@ -47,7 +50,8 @@ static void reap(struct child *c)
     c->delay_ms = backoff_next_delay_ms(ran_long ? 0 : c->delay_ms, RESTART_MIN_MS, RESTART_MAX_MS);
 }
 
-/* Logs one line of the child's output. The CLI prefixes errors with the program name. */
+/* Logs one line of the child's output. A line that starts with "confman: " is an error message, and
+ * is logged as a warning. */
 static void log_line(struct child *c)
 {
     const struct span error = SPAN("confman: ");
@@ -178,8 +182,8 @@ static bool open_subsystem(struct node *n)
     return false;
 }
 
-/* Kills the sink processes. That is safe at any moment, because a sink stores its position in the
- * system that it writes to. */
+/* Kills the sink processes. That is safe at any moment, because a sink stores its feed position in
+ * its target and resumes from there. */
 static void shut_down(struct node *n)
 {
     struct sinks *s = n->state.sinks;

@@ -25,8 +25,8 @@ static void read_single_key(struct node *n, struct catch_up *c, struct watcher *
     arena_reset(&n->apply);
 }
 
-/* Resumes the waiting watchers that have queue space. Returns true if others remain to be
- * examined. */
+/* Resumes the waiting watchers that have queue space. Returns true if some waiting watchers have
+ * not been examined yet. */
 static bool resume_waiting(struct node *n, struct catch_up *c)
 {
     struct watch_stats stats;
@@ -64,7 +64,7 @@ static bool read_ranges(struct node *n, struct catch_up *c)
     c->told(n);
     arena_reset(&n->apply);
     /* Make resume_waiting examine all waiting watchers again. Range watchers share a limited number
-     * of history scans, and a watcher that could join none may be able to after this step. */
+     * of history scans. A watcher that found no scan to join may find one after this step. */
     c->idle = 0;
     return true;
 }

@@ -1,9 +1,9 @@
-/* catch_up: serves the lagging watchers of one hub from history, using a share of each loop
- * iteration.
+/* catch_up: sends past events to the lagging watchers of one watch hub, within a time budget per
+ * event loop iteration.
  *
- * Watchers with queue space keep reading, and range watchers share one read. A watcher with a full
- * queue waits until it drains. A callback may remove the watcher that it is called for, but no
- * other. */
+ * A watcher reads history while its send queue has space, and otherwise waits for the queue to
+ * drain. Range watchers share one read. A callback may remove only the watcher that it is called
+ * for. */
 #pragma once
 #include <stdbool.h>
 #include <stddef.h>
@@ -25,5 +25,6 @@ struct catch_up {
     void (*told)(struct node *n);
 };
 
-/* Returns true if more work is ready. */
+/* Sends history to lagging watchers until the time budget is used up. Returns true if more work is
+ * ready. */
 bool catch_up_lagging_watchers(struct node *n, struct catch_up *c);

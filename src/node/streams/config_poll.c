@@ -60,8 +60,10 @@ static bool may_read_config(void *context, struct span name)
     return allowed;
 }
 
-/* A filtered list still needs a readable part in each environment. A revoked grant, or one that
- * lacks a parent environment, is thus an error, and does not look like deleted configs. */
+/* Returns the resource to authorize for reading the poll's prefix in one environment. Even for a
+ * filtered list, the caller must be allowed to read some part of the prefix in every environment. A
+ * missing or revoked permission then causes an error, instead of making the configs look
+ * deleted. */
 static struct call_resource prefix_resource(struct config_poll *p, struct span environment)
 {
     const struct call_request *request = &p->request;
@@ -77,7 +79,8 @@ static struct call_resource prefix_resource(struct config_poll *p, struct span e
     return all;
 }
 
-/* Requires the same permissions as GET /v1/config/KEY, or as listing configs with `resolve`. */
+/* Tells the request pipeline which permissions the poll needs. For one key they are those of GET
+ * /v1/config/KEY, and for a prefix those of listing configs with `resolve`. */
 static enum err describe(struct call_request *request)
 {
     struct config_poll *p = poll_of(request);
@@ -103,9 +106,9 @@ static uint64_t mix(uint64_t tag, uint64_t number, struct span a, struct span b)
     return siphash((struct siphash_key){ tag, number }, a, b);
 }
 
-/* Hashes the configs. For a config that contains a secret, it hashes the unresolved text and the
- * secrets' fingerprints. A hash of the resolved value would let anyone who sees it test guesses of
- * the secret. */
+/* Returns a hash of the configs, which clients use to detect changes. For a config that contains a
+ * secret, it hashes the unresolved text and the secrets' fingerprints. A hash of the resolved value
+ * would allow offline guessing of the secret. */
 static uint64_t compute_tag(const struct resolved_read *r)
 {
     uint64_t tag = 0;
@@ -161,8 +164,8 @@ static int64_t newer(int64_t revision, const struct kv *kv, struct push_range ra
     return written > revision ? written : revision;
 }
 
-/* Deletions count as changes. The result is at least kv_oldest_retained_revision, because the store
- * has no record of older deletions. */
+/* Returns the revision of the last write or deletion that could affect the poll's result. It is at
+ * least kv_oldest_retained_revision, because the store has no record of older deletions. */
 int64_t config_poll_last_change_revision(const struct config_poll *p,
                                          const struct config_poll_result *result)
 {
@@ -205,8 +208,9 @@ static void respond_or_wait(struct config_poll *p, struct resolved_read *r,
     call_suspend(&p->request, left_ms);
 }
 
-/* Requires a read barrier before secrets are returned, because a lagging member may not know that
- * the caller's credential or permission was revoked. */
+/* True if secrets may be returned now. With several members and authentication enabled, the poll
+ * must first pass a read barrier, because a lagging member may not know that the caller's
+ * credential or permission was revoked. */
 static bool may_reveal_secrets(struct config_poll *p)
 {
     const struct node *n = p->request.call->node;

@@ -24,18 +24,21 @@ struct config_poll_result {
     struct resolved_read *read;
 };
 
-/* Must start zeroed, and live as long as the call. */
+/* The state of one request that reads or long-polls configs. It must start zeroed, and live as long
+ * as the call. */
 struct config_poll {
-    struct call_request request; /* must be first; the protocol sets only its consistency */
+    /* Must be the first field; the calling API sets only request.consistency. */
+    struct call_request request;
     struct span environment, text, labels;
     bool exact;           /* `text` is a key, not a prefix */
     bool without_secrets; /* omit the configs that contain a secret, and read no secrets */
-    /* Omit the configs that the caller may not read, instead of refusing the prefix. Needs
-     * without_secrets. */
+    /* If set, omit the configs that the caller may not read, instead of denying the whole request.
+     * Requires without_secrets. */
     bool filterable;
     int64_t wait_ms;
-    /* Called after each read. Returns false to wait for a change, which is not allowed after an
-     * error or if result->expired is set. If it returns true, the rules of call_ops.run apply. */
+    /* Called after each read. It returns false to wait for a change, but must not do so after an
+     * error or if result->expired is set. It returns true once it has handled the request, as a
+     * call_ops.run function would. */
     bool (*respond)(struct config_poll *poll, const struct config_poll_result *result);
 
     /* The remaining fields are private. */
@@ -56,7 +59,7 @@ void config_poll_submit(struct call *call, struct config_poll *poll);
  * error. */
 void config_poll_audit_secret_reads(const struct config_poll *poll,
                                     const struct config_poll_result *result);
-/* For a poll without secrets: returns a revision since which its result has not changed. It is not
- * raised by writes to other configs. */
+/* Returns a revision since which the poll's result has not changed. Writes to unrelated configs do
+ * not raise that revision. Only for polls without secrets. */
 int64_t config_poll_last_change_revision(const struct config_poll *poll,
                                          const struct config_poll_result *result);

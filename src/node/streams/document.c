@@ -75,8 +75,9 @@ static bool respond(struct config_poll *p, const struct config_poll_result *r)
     return true;
 }
 
-/* Chooses the read's consistency. Without a read index, a client that switches to a lagging member
- * would mistake older configs for a new change. */
+/* Chooses the read's consistency. Unless the client explicitly allows stale data, the read waits
+ * for a read index. Otherwise a client that switches to a lagging member would mistake older
+ * configs for a new change. */
 static enum call_consistency consistency_of(const struct call *call)
 {
     if (!call->rest->request.serializable)

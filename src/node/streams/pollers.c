@@ -1,6 +1,6 @@
-/* Records the clients that read configs with X-Confman-Client, so that rollouts can count those
- * that never subscribe. They have a table of their own, because /v1/deliveries lists only
- * subscribers. */
+/* Records the clients that poll configs with the X-Confman-Client header, so that rollouts can also
+ * count clients that never subscribe. Polling clients are kept in a separate table, because
+ * /v1/deliveries lists only subscribers. */
 #include "base/format.h"
 #include "base/text.h"
 #include "core/rollout/rollout.h"
@@ -93,8 +93,8 @@ static void record_call(struct call *call, bool failed)
 void polling_clients_on_rest_response(struct call *call, const struct http_answer *answer)
 {
     const struct rest_call *rest = call->rest;
-    /* Record the client's poll if it read the current values. "Config not found" is not recorded as
-     * a failure, because the rollout's change may be the deletion of that config. */
+    /* Record the client's poll if it read the current values. "Config not found" does not count as
+     * a client failure, because the rollout may be deleting that config. */
     if (rest->labels.len && !rest->revision && !rest->stable)
         record_call(call, answer->status >= 400 && answer->problem != ERR_CONFIG_NOT_FOUND);
 }

@@ -52,8 +52,9 @@ struct snapshot {
 struct resolved_subscriber {
     struct subscription *subscription;
     struct call_request *request;
-    struct ring queue;         /* in resolved_views.due or .waiting, or in neither */
-    struct ring sharing;       /* in snapshot->subscribers */
+    /* Link in the list resolved_views.due or resolved_views.waiting; may be in neither. */
+    struct ring queue;
+    struct ring sharing;       /* link in the list snapshot->subscribers */
     struct snapshot *snapshot; /* the configs that the client has; NULL before the first message */
     uint64_t waves;            /* hash of the rollouts whose new values the client last received */
     int64_t runs; /* The revision that the client is using, according to its subscribe message. */
@@ -62,8 +63,10 @@ struct resolved_subscriber {
     int64_t waits_since_ms; /* when the pending update first had to wait; 0 if it has not */
     int64_t retry_ms;       /* time of the next attempt to send the update */
     bool forced;            /* send the next message even if no config has changed */
-    bool owes_progress;     /* flags were sent on the stream since this subscriber's last update */
-    bool failed;            /* the subscriber was sent an error, and gets no more updates */
+    /* The client needs a progress message, because flags were sent on its stream since its last
+     * update. */
+    bool owes_progress;
+    bool failed; /* the subscriber was sent an error, and gets no more updates */
 };
 
 /* A read of resolved configs, cached while subscribers are waiting for updates. Subscribers with
@@ -78,13 +81,13 @@ struct resolved_views {
     struct node *node;
     struct watch_hub *hub;
     struct ring current, due, waiting;
-    struct map by_digest; /* the current snapshots */
+    struct map by_digest; /* the up-to-date snapshots, indexed by their digest */
     struct cached_read cache[CACHED_READS];
     size_t next_slot;
     struct loop_timer retry;
     struct resolved_keys keys;
     uint64_t messages;
-    uint64_t permissions; /* identifies the users and roles that the snapshots were read with */
+    uint64_t permissions; /* the value of permissions_version when the snapshots were read */
     int64_t n_subscribers, n_requests;
 };
 
@@ -267,7 +270,8 @@ static struct cached_read *read_configs(struct resolved_views *x, struct resolve
 
 /* ---- sending ---- */
 
-/* Encodes the configs that differ from the subscriber's, and lists their indexes in `sent`. */
+/* Encodes the configs that differ from those last sent to the subscriber, and lists their indexes
+ * in `sent`. */
 static size_t encode_difference(const struct resolved_subscriber *v, const struct resolved_read *r,
                                 struct buf *out, size_t *sent)
 {
@@ -310,7 +314,8 @@ static void send_owed_progress(struct resolved_subscriber *v)
     v->owes_progress = false;
 }
 
-/* True if the environment has neither a record nor configs, so that its name may be mistyped. */
+/* True if the environment is not defined and has no configs, which suggests that its name is
+ * mistyped. */
 static bool is_unknown_environment(struct node *n, struct span name)
 {
     struct span found, from = config_build_store_key(&n->turn, name, SPAN_NONE);
@@ -374,7 +379,8 @@ static bool needs_newer_revision(const struct resolved_subscriber *v, uint64_t w
     return u->known && (waves != v->waves || delivery_wanted_revision(u->known) > u->seen);
 }
 
-/* Returns false if there is no memory for the message now. */
+/* Sends the subscriber the configs that changed since its last message. Returns false if there is
+ * not enough memory for the message now. */
 static bool send_difference(struct resolved_views *x, struct resolved_subscriber *v,
                             struct cached_read *c, uint64_t waves)
 {
@@ -442,8 +448,8 @@ static void retry_or_fail(struct resolved_views *x, struct resolved_subscriber *
         ring_move_to_end(&x->waiting, &v->queue);
 }
 
-/* Applies the permission checks of a config list request to the subscriber, and returns its
- * user. */
+/* Authorizes the subscriber as if it were listing the subscribed configs, and sets *user to its
+ * user name. */
 static enum err authorize(struct subscription *u, struct span *user)
 {
     struct request r = call_resource_to_request((struct call_resource){ .verb = CALL_ANYONE });
@@ -457,9 +463,10 @@ static bool is_confirmed(const struct node *n, const struct resolved_subscriber 
     return v->snapshot || !v->barrier || read_barrier_has_passed(n, v->barrier);
 }
 
-/* True if the first message must not be served from this member's state without a quorum. That is
- * the case if the client already uses a newer revision. It is also the case if the message contains
- * secrets, because the caller's permissions may have been revoked. */
+/* True if the subscriber's first message needs a read index confirmed by a quorum. It does if the
+ * client already uses a newer revision than this member has. With authentication enabled, it also
+ * does if the message contains secrets, because this member may not know that the caller's
+ * permissions were revoked. */
 static bool needs_quorum(const struct node *n, const struct resolved_subscriber *v,
                          const struct resolved_read *r)
 {
@@ -550,9 +557,9 @@ bool resolved_views_send_due(struct node *n)
 
 /* ---- events ---- */
 
-/* True if a rollout in `set` changes a key that the snapshot's configs depend on. If a reference
- * could not be resolved, the list of dependencies may be incomplete. Every rollout is then assumed
- * to match, because a rollout also waits for such clients. */
+/* True if a rollout in `set` changes a key that the snapshot's configs depend on. If the snapshot
+ * has an unresolved reference, its dependencies are not all known. Every rollout then counts,
+ * because a rollout also waits for clients with unresolved references. */
 static bool is_in_rollout(const struct snapshot *s, const struct rollout_set *set)
 {
     bool is = set->n && (s->unresolved || rest_subscription_in_rollout(&s->scope, set));
@@ -604,10 +611,10 @@ void resolved_views_on_permissions_changed(struct node *n)
         snapshot_outdate(x, x->current.next->owner);
 }
 
-/* Ends the subscriptions that use `resolve` with the error no_leader. A member without a leader may
- * be cut off from a majority that keeps changing configs, so its clients should try another member.
- * A client that subscribed after the leader was lost may have found no better member, and is kept
- * for STAY_MS. */
+/* Ends the subscriptions that use `resolve` with the error no_leader, so that their clients try
+ * another member. A member without a leader may be cut off from a majority that keeps changing
+ * configs. A subscription that began after the leader was lost is kept for STAY_MS, because its
+ * client may already have tried the other members. */
 static void fail_leaderless(struct resolved_views *x)
 {
     struct node *n = x->node;

@@ -1,9 +1,10 @@
-/* resolved: serves subscriptions with the `resolve` option, whose configs have references replaced.
+/* resolved: serves subscriptions with the `resolve` option, which receive configs with their
+ * references replaced by values.
  *
  * Reading a subscriber's configs records every key that was used. A write to one of those keys
- * schedules an update: the configs are read again in a later step of the event loop, and the
- * subscriber is sent those whose hash has changed. History is never replayed, so a slow client gets
- * only the newest state once its send queue has space. */
+ * schedules an update. The configs are then read again in a later event loop iteration, and those
+ * whose hash has changed are sent. History is never replayed, so a slow client gets only the newest
+ * state once its send queue has space. */
 #pragma once
 #include "node/streams/subscription_view.h"
 
@@ -12,10 +13,10 @@ void resolved_views_close(struct node *n); /* all subscriptions must have ended 
 void resolved_views_subscribe(struct subscription *u, const struct push_message *m);
 void resolved_views_unsubscribe(struct subscription *u);
 
+struct resolved_read;
 /* Suspends the request until something that the read depended on changes, and then calls
  * call_resume in a later loop iteration. The returned handle must always be passed to
  * resolved_views_end_long_poll. */
-struct resolved_read;
 struct resolved_subscriber *resolved_views_begin_long_poll(struct call_request *request,
                                                            const struct resolved_read *read,
                                                            const struct delivery_scope *scope);
@@ -27,7 +28,8 @@ void resolved_views_on_permissions_changed(struct node *n);
 /* Schedules a message for the subscriber even if no config has changed, so that the client gets a
  * revision to acknowledge. */
 void resolved_views_force_send(struct subscription *u);
-void resolved_views_tick(struct node *n); /* every second */
+/* Does the periodic work for resolved views. Called every second. */
+void resolved_views_tick(struct node *n);
 /* Serves due subscribers within a time budget. Returns true if more work is ready. */
 bool resolved_views_send_due(struct node *n);
 

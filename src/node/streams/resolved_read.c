@@ -65,8 +65,8 @@ static struct used_secret *fetch_secret(struct reader *x, struct span provider,
     return used;
 }
 
-/* Fetches a secret, at most once per read. *data is a copy, because the code that resolves
- * references wipes it after use. */
+/* Returns a referenced secret, fetching it only on its first use in this read of configs. *data
+ * receives a copy of the secret, because the code that resolves references wipes it after use. */
 static struct used_secret *use_secret(struct reader *x, struct span provider,
                                       struct span name_space, struct span path, struct span *data)
 {
@@ -133,8 +133,8 @@ static void record_config(void *context, const struct push_view_config *config)
     r->digest = hash_bytes(span_of(&copy.hash, sizeof(copy.hash)), r->digest);
 }
 
-/* Wipes the decrypted secrets. They are in the loop iteration's arena, and the read can outlive
- * that arena. */
+/* Wipes the decrypted secrets and clears the pointers to them. They are in the event loop
+ * iteration's arena, which may be reset while `r` is still in use. */
 static void wipe_plaintexts(struct resolved_read *r)
 {
     for (size_t i = 0; i < r->secrets.n; i++) {

@@ -40,12 +40,13 @@ struct resolved_query {
     int64_t waited_ms;    /* how long the call has been waiting for external providers */
     bool wants_values;    /* return plain values instead of JSON list items */
     bool without_secrets; /* omit the configs that refer to a secret, and read no secrets */
-    /* If set, the configs for which it returns false are omitted, with their errors. */
+    /* Optional filter. A config for which it returns false is left out of the result, and its
+     * errors are ignored. */
     bool (*is_listed)(void *context, struct span name);
     void *context;
 };
 
-/* Hash keys, chosen at random by each process. */
+/* Secret parameters of the hash functions. Each process chooses them at random. */
 struct resolved_keys {
     uint64_t seed;               /* seed for config hashes and digests */
     struct siphash_key external; /* key for the fingerprints of external values */
@@ -54,7 +55,8 @@ struct resolved_keys {
 void resolved_view_reader_open(struct resolved_read *r, const struct resolved_query *query,
                                const struct resolved_keys *keys);
 void resolved_view_reader_close(struct resolved_read *r);
-/* Audits the secrets of config i that were not audited for this message yet. */
+/* Writes an audit record for each secret that config `i` uses. A secret is recorded only once per
+ * `message`. */
 void resolved_view_audit_item_secrets(struct resolved_read *r, size_t i, struct call *call,
                                       uint64_t message);
 /* Audits all secrets of a read that is sent as one response. */

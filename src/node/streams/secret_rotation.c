@@ -8,7 +8,8 @@
 
 struct notification {
     struct call *call;
-    const struct subscription *subscription; /* NULL for a watch */
+    /* NULL if the notification is for a watch instead of a subscription. */
+    const struct subscription *subscription;
     const struct secret_changes *changes;
     int64_t revision;
     uint64_t application; /* hash of the client's name */
@@ -209,8 +210,9 @@ static void send_staggered(struct rotation *r)
     }
 }
 
-/* Notifications cannot be replayed from history, so they are sent even if the queue is full. A
- * client that still does not read is disconnected, and is notified again when it resumes. */
+/* Disconnects the notified clients whose send queue exceeds twice its limit. The queue can grow
+ * that far because notifications cannot be replayed from history, and so are sent even if it is
+ * full. The client is notified again when it resumes. */
 static void disconnect_slow_clients(struct rotation *r)
 {
     struct map ended;
@@ -282,9 +284,9 @@ static bool open_for_resume(struct rotation *r, struct node *n, int64_t since)
     return true;
 }
 
-/* Sends a resuming client its notification of changed secrets, if any, and frees `r`. A
- * notification's stagger value keeps clients from reacting all at once. It is random here, because
- * there is no group of clients to space evenly. */
+/* Notifies a resuming client of any changed secrets, and frees `r`. Each notification has a stagger
+ * value, which delays the client's reaction so that not all clients react at once. Here there is
+ * only one client, so the value is random instead of evenly spaced. */
 static void close_after_resume(struct rotation *r)
 {
     if (r->notifications.n)
@@ -301,9 +303,9 @@ void secret_rotation_on_subscribe(struct subscription *u, int64_t seen, int64_t 
         return;
     const struct secret_changes *unseen = seen ? search_subscription(&r, u, seen) : NULL;
     int64_t due = runs && u->known ? search_subscription(&r, u, runs)->revision : 0;
-    /* If no secret has a new version after `seen`, the revision that the client has read,
-     * acknowledging `seen` is enough. `due` can be higher only because of a later write to a
-     * secret's metadata. */
+    /* `due` is the revision that the client must acknowledge. Lower it to `seen` if no secret has a
+     * new version after `seen`. In that case `due` is higher only because a secret's metadata was
+     * written later. */
     if (unseen && !unseen->revision && due > seen)
         due = seen;
     if (due)

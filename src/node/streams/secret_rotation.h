@@ -1,16 +1,17 @@
-/* secret_rotation: tells subscribers that a secret which they use has changed.
+/* secret_rotation: notifies subscribers when a secret that they use has changed.
  *
  * Each such subscriber is marked as out of date in /v1/deliveries, and gets a notification if it
- * asked for them. Which secrets a subscriber uses is not stored. It is derived from the configs,
- * with the subscriber's current permissions, when a secret changes and when a subscriber
- * resumes. */
+ * has enabled notifications. The server does not store which secrets a subscriber uses. It derives
+ * that from the configs and the subscriber's current permissions, whenever a secret changes or a
+ * subscriber resumes. */
 #pragma once
 #include "node/streams/subscription_view.h"
 
 /* One search for changed secrets, on behalf of any number of subscribers. */
 struct rotation;
 
-/* `changes` has the applied changes, or is NULL after the state was replaced. */
+/* Notifies the subscribers that use a changed secret. `changes` lists the applied changes, or is
+ * NULL if the whole state was replaced. */
 void secret_rotation_on_changes(struct node *n, const struct kv_change *changes, size_t count);
 /* Handles the secrets that changed before a subscription began. `seen` is the revision that the
  * client has read, and `runs` the revision that it is using; 0 means none. */

@@ -28,8 +28,8 @@ void progress_notify_send_or_delay(struct delayed_progress *d)
     }
 }
 
-/* Iterates backwards, because sending a notification moves the array's last element into its
- * slot. */
+/* Retries the delayed progress notifications. The loop runs backwards, because a sent notification
+ * is removed by moving the array's last element into its slot. */
 static void send_delayed_progress(struct node *n)
 {
     for (size_t i = n->state.streams->delayed.n; i-- > 0;)

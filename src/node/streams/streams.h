@@ -57,8 +57,8 @@ void document_handle_rest(struct call *call);
 
 /* ---- pollers.c ---- */
 
-/* Records the client of a REST call that has read configs with X-Confman-Client. */
 struct http_answer;
+/* Records the client of a REST call that has read configs with X-Confman-Client. */
 void polling_clients_on_rest_response(struct call *call, const struct http_answer *answer);
 
 /* ---- queries for other modules ---- */

@@ -28,8 +28,10 @@ struct streams {
     /* State of the watch streams (watch_stream.c). */
     struct watch_hub *hub;
     struct catch_up behind;
-    struct etcd_events alike; /* shared encodings of the history being sent */
-    bool some_end;            /* some stream must end after the current delivery */
+    /* Cache of encoded events, shared by the watchers that receive the same history. */
+    struct etcd_events alike;
+    /* True if a stream is marked to be ended once the current round of events has been sent. */
+    bool some_end;
     struct watch_stream *watches;
     int64_t n_watches;
 
@@ -47,20 +49,20 @@ struct streams {
 
 /* ---- streams.c ---- */
 
-/* Calls d->send now, or as soon as the call's queue has space. A waiting notification is not queued
- * twice. */
+/* Sends a progress notification by calling d->send, either now or as soon as the call's queue has
+ * space. If `d` is already waiting, it is not queued again. */
 void progress_notify_send_or_delay(struct delayed_progress *d);
 void progress_notify_cancel(struct delayed_progress *d);
 
 /* ---- watch_stream.c ---- */
 
 void watch_stream_init(struct node *n); /* call after the watch hub has been created */
-/* Returns the name of the user who opened a long-lived call; empty if the call is anonymous, its
- * credential was revoked or its user is blocked. A simple token's idle timeout does not count.
- * *cached_user keeps the name, in the call's arena. */
+/* Returns the name of the user who opened a long-lived call. Returns an empty span if the call is
+ * anonymous, its credential was revoked or its user is blocked. The idle timeout of an etcd simple
+ * token is not treated as a revocation. The name is cached in *cached_user, in the call's arena. */
 struct span stream_get_user(struct call *call, struct span *cached_user);
-/* With authentication disabled, ends a stream at an address that requires it. Nothing could revoke
- * or restrict that stream any more. */
+/* Called when authentication is disabled. Ends the stream if it was opened on an address that
+ * requires authentication, because its access could no longer be revoked or restricted. */
 void stream_end_if_auth_is_required(struct call *call);
 /* Ends the watches that are no longer permitted after an auth change. */
 void watch_stream_reauthorize(struct node *n);
@@ -69,15 +71,16 @@ void watch_stream_deliver_changes(struct node *n, const struct machine_done *d);
 void watch_stream_on_env_change(struct node *n, const struct kv_change *changes, size_t count);
 /* Sends to flag streams the changes caused by rollouts and by region-local flag overrides. */
 void watch_stream_send_rollout_changes(struct node *n, const struct kv_change *own, size_t n_own);
-bool watch_stream_catch_up(struct node *n); /* returns true if more work is ready */
+/* Sends history to lagging watchers. Returns true if more work is ready. */
+bool watch_stream_catch_up(struct node *n);
 /* Sends the periodic progress notifications to idle watchers. */
 void watch_stream_notify_progress(struct node *n);
 void watch_stream_end_on_leader_loss(struct node *n); /* ends the streams that require a leader */
 /* Called every second. Ends the streams that resume from a revision newer than the store's. */
 void watch_stream_end_if_ahead_of_store(struct node *n);
-/* True if this member has applied everything that was committed when `barrier` was obtained from
- * read_barrier_request. Streams use a read barrier for this because a heartbeat from the leader may
- * have been delayed, and so carry an old commit index. */
+/* True if this member has applied everything that was committed when read_barrier_request returned
+ * `barrier`. The commit index in the leader's heartbeats cannot show this, because a heartbeat may
+ * have been delayed. */
 bool stream_member_has_caught_up(struct node *n, uint64_t barrier);
 void watch_stream_stop_all(struct node *n); /* ends every stream */
 /* True if the key is replicated between regions, but not to this region. */
@@ -89,11 +92,14 @@ void watch_stream_end_absent(struct node *n);
 
 enum {
     PUSH_SUBSCRIPTIONS_MAX = 256, /* per connection */
-    PUSH_BURST_MS = 1000,         /* burst allowance, as a duration at --subscribe-rate */
-    PUSH_RETRY_MAX_MS = 60000,    /* longest retry delay for a refused client */
-    PUSH_RECONNECT_MIN_MS = 500,  /* minimum spread of the clients' reconnect delays */
+    /* A burst may open as many streams as --subscribe-rate allows in this time. */
+    PUSH_BURST_MS = 1000,
+    PUSH_RETRY_MAX_MS = 60000,   /* longest retry delay for a refused client */
+    PUSH_RECONNECT_MIN_MS = 500, /* minimum spread of the clients' reconnect delays */
     PUSH_ENDPOINTS_MAX = 16,
-    PUSH_SUMMARIES_MAX = 64, /* distinct delivery queries, each polled every second */
+    /* Limit on distinct /v1/deliveries queries that clients subscribe to; each is run every
+     * second. */
+    PUSH_SUMMARIES_MAX = 64,
 };
 
 struct peer_delivered;
@@ -102,11 +108,12 @@ void subscription_open(struct node *n);
 void subscription_close(struct node *n); /* all calls must have ended */
 void delivery_summary_on_peer_reply(struct node *n, uint64_t from, const struct peer_delivered *d);
 void subscription_deliver_changes(struct node *n, const struct kv_change *changes, size_t count);
-bool subscription_catch_up(struct node *n); /* returns true if more work is ready */
+/* Sends history to lagging subscriptions. Returns true if more work is ready. */
+bool subscription_catch_up(struct node *n);
 /* True if any lagging subscription waits for space in its send queue. */
 bool subscription_any_awaits_queue_space(const struct node *n);
-void subscription_on_state_replaced(
-    struct node *n); /* Called after a checkpoint has replaced the state. */
+/* Called after a checkpoint has replaced the state. */
+void subscription_on_state_replaced(struct node *n);
 /* Ends the subscriptions that are no longer permitted after an auth change. */
 void subscription_reauthorize(struct node *n);
 /* Sends the periodic progress notifications to idle subscriptions. */

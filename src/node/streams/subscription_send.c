@@ -35,9 +35,9 @@ static void send_own_changes(struct subscription *u, int64_t revision, struct sp
         delivery_due(u->known, revision);
 }
 
-/* A client may reconnect with different labels, which can put it in a different rollout wave. So it
- * is sent its values again for the keys that were being rolled out at the revision it resumes
- * from. */
+/* Sends a resuming client the current values of the keys that were being rolled out at the revision
+ * it resumes from. The client may have reconnected with different labels, which can put it in a
+ * different rollout wave. */
 static void resend_rollout_values(struct subscription *u)
 {
     struct node *n = u->stream->call->node;
@@ -53,8 +53,9 @@ static void resend_rollout_values(struct subscription *u)
     u->relabeled = 0;
 }
 
-/* Marks a resuming client as out of date if a rollout changed its values between `runs`, the
- * revision that it is using, and `u->seen`, the revision that it has received. */
+/* Marks a resuming client as out of date if it has received rollout changes that it is not using
+ * yet. `runs` is the revision that the client is using, and `u->seen` the newest one that it has
+ * received. */
 static void note_due(struct subscription *u, int64_t runs)
 {
     struct node *n = u->stream->call->node;
@@ -66,8 +67,8 @@ static void note_due(struct subscription *u, int64_t runs)
         delivery_due(u->known, runs + 1);
 }
 
-/* Switches a subscription to reading history, with one watcher whose range covers all its
- * ranges. */
+/* Switches a subscription from live changes to reading history. It uses a single watcher, with a
+ * key range that spans all of the subscription's ranges. */
 static void fall_behind(struct subscription *u, int64_t revision)
 {
     struct node *n = u->stream->call->node;
@@ -188,8 +189,8 @@ static struct view_changes collect_changes(const struct watch_batch *batches, si
     return h;
 }
 
-/* Returns true, after notifying all subscribers, if the view's chain of inherited environments has
- * changed. */
+/* Checks whether the view's chain of inherited environments has changed. If so, notifies all
+ * subscribers and returns true. */
 static bool update_inheritance(struct node *n, struct view *v, int64_t revision)
 {
     struct span levels[DELIVERY_LEVELS_MAX];
@@ -206,7 +207,9 @@ static bool update_inheritance(struct node *n, struct view *v, int64_t revision)
     s->due = revision;
     for (struct subscription *u = v->first, *next; u; u = next) {
         next = u->next;
-        if (u->resolved) /* A resolved subscription is authorized again before its next update. */
+        /* Skip a subscription with `resolve`, which is authorized again before its next update
+         * anyway. */
+        if (u->resolved)
             continue;
         subscription_stop_history_replay(u);
         if (subscription_check_permission(u->stream, s) == ERR_OK) {
@@ -336,7 +339,8 @@ static size_t revision_end(const struct watch_batch *b, size_t from)
     return end;
 }
 
-/* Encodes a batch of history once for all subscribers of a view that get it in the same step. */
+/* Encodes a batch of past changes. The result is cached, so that all subscribers of the view that
+ * receive this batch in the same catch-up step share one encoding. */
 static const struct view_history *encode_history(struct node *n, struct view *v,
                                                  const struct watch_batch *b)
 {
@@ -359,8 +363,9 @@ static const struct view_history *encode_history(struct node *n, struct view *v,
     return past;
 }
 
-/* Sends history to a subscription that a rollout affects. Each revision is compared with its
- * predecessor, which therefore must not be compacted. */
+/* Sends past changes to a subscription that a rollout affects. The changes of a revision are found
+ * by comparing it with the previous revision. If that one is compacted, the client gets a
+ * PUSH_COMPACTED notice instead. */
 static void send_rollout_history(struct node *n, struct subscription *u,
                                  const struct watch_batch *batch)
 {

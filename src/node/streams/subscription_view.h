@@ -4,10 +4,12 @@
 #include "core/rollout/rollout.h"
 #include "node/streams/subscription_int.h"
 
-/* A view: the watchers and encoded changes that all subscribers to the same set of keys (scope)
- * share. It owns the scope while it has subscribers. */
+/* A view holds the watchers and encoded changes for one set of keys, called its scope. All
+ * subscribers to that scope share the view. The view is the scope's owner while it has
+ * subscribers. */
 struct view {
-    struct delivery_scope *scope; /* holds a reference */
+    /* The subscribed keys; the view holds a counted reference to the scope. */
+    struct delivery_scope *scope;
     struct watcher *watchers[PUSH_RANGES_MAX + 1];
     size_t n_watchers;
     struct subscription *first;
@@ -22,7 +24,7 @@ struct view {
 struct view_history {
     const struct kv_change **changes;
     size_t n;
-    /* The encoded message of each revision, at the index of the revision's first change. It is
+    /* texts[i] is the encoded message for the revision whose first change is changes[i]. It is
      * empty if there is nothing to send. */
     struct span *texts;
 };
@@ -31,18 +33,19 @@ struct subscription {
     struct push_stream *stream;
     struct view *view;
     struct subscription *next, *prev; /* list of the view's subscriptions */
-    struct subscription *sibling;     /* list of the stream's subscriptions */
+    struct subscription *sibling;     /* next subscription of the same stream */
     int64_t id;
     int64_t seen; /* the client has everything up to this revision */
-    /* If the client resumed from a revision that this member does not have: the read barrier that
-     * shows whether the member merely lags or the store was restored. Otherwise 0. */
+    /* A read barrier, requested if the client resumed from a revision that this member does not
+     * have; otherwise 0. If the revision is still missing after the barrier, the store was restored
+     * from a backup. */
     uint64_t ahead_barrier;
     /* The watcher that replays history; NULL if the subscription gets live changes. */
     struct watcher *behind;
     /* Where the client's acknowledgements are recorded; NULL if the client has no name. */
     struct delivery_sub *known;
-    /* The revision that the client resumed from, if its labels (and so its rollout values) may have
-     * changed since; else 0. */
+    /* The revision that the client resumed from, or 0. It is set if the client's labels may have
+     * changed since then, which would give it different rollout values. */
     int64_t relabeled;
     bool wants_secrets; /* the client is notified of changed secrets */
     /* These fields of the subscribe message are stored right after this struct. */
@@ -52,7 +55,8 @@ struct subscription {
     bool waves; /* while it lags, the subscription also reads the history of rollouts */
 };
 
-/* A watcher's id says whether its owner is a view or a lagging subscription. */
+/* Values of a watcher's id. They say whether the watcher belongs to a view or to a lagging
+ * subscription. */
 enum { OF_VIEW, OF_SUBSCRIPTION };
 
 /* ---- subscription.c ---- */

@@ -1,7 +1,9 @@
-/* Subscriptions during rollouts, when subscribers of one scope get different values.
+/* Computes subscribers' updates during rollouts, when subscribers to the same keys can get
+ * different values.
  *
- * For each revision, a subscriber is sent the difference between its values before and after it,
- * both live and from history. Subscribers in the same rollouts share the encoded text. */
+ * For each revision, live or from history, a subscriber is sent the difference between its own
+ * values before and after that revision. Subscribers that are in the same rollouts share the
+ * encoded message. */
 #include "node/streams/subscription_waves.h"
 #include "base/check.h"
 

@@ -217,7 +217,8 @@ static const char *template_variable(void *context, struct span name)
     return jsonr_get_string(vault_parse_json(w, t->alias_meta), arena_text(w->arena, name));
 }
 
-/* A path that is being matched. A folder is also matched with a trailing slash. */
+/* The state of matching one path against policy rules. A folder's path is matched both with and
+ * without a trailing slash. */
 struct path_matcher {
     struct policy_match plain, slashed;
     bool folder;
@@ -230,8 +231,8 @@ static void add_policy(struct path_matcher *p, json_t *policy)
         policy_find_matching_rules(&p->slashed, policy);
 }
 
-/* As in Vault, a rule for exactly "a/" takes precedence, then a rule that matches "a", then a rule
- * that matches "a/". */
+/* Returns the policy rule that decides the request. For a folder "a/", the order of precedence is
+ * Vault's: a rule for exactly "a/", then a rule that matches "a", then a rule that matches "a/". */
 static struct vault_match *deciding_rule(struct vault_work *w, const struct path_matcher *p)
 {
     struct vault_match *m = ARENA_NEW(w->arena, struct vault_match);
@@ -271,10 +272,12 @@ static struct vault_match *match_live_and_lost(struct vault_work *w, const struc
     return first;
 }
 
-/* Returns the policy rules that decide the token's access to `path`. A rule with a templated path
- * is skipped if the token's value for the template cannot be used. Skipping a narrow rule must not
- * let a broader rule grant more. In that case the path is matched a second time with the skipped
- * rules included, and the list has both results. */
+/* Returns the list of policy rules that decide the token's access to `path`. All of them must allow
+ * a request.
+ *
+ * A rule with a templated path is skipped if the token has no usable value for the template. A
+ * broader rule could then match and grant more. To prevent that, the path is matched a second time
+ * with the skipped rules included, and both results are listed. */
 static const struct vault_match *match_policies(struct vault_work *w, const struct bearer_token *t,
                                                 const char *path, bool folder)
 {

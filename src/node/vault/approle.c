@@ -1,8 +1,8 @@
 /* The AppRole auth method: roles, their secret IDs, and login.
  *
- * A role is a JSON record, and each secret ID is a separate key named by its hash. Below cluster
+ * A role is a JSON record. Each secret ID is a separate key, named by the ID's hash. Below cluster
  * version 8, a role is stored as a struct bearer_role that embeds its secret IDs. When such a role
- * is converted to JSON, they stay in its "secret_ids" field. */
+ * is converted to JSON, those secret IDs stay in its "secret_ids" field. */
 #include "base/hash.h"
 #include "core/bearer/role_json.h"
 #include "node/vault/vault_int.h"
@@ -109,8 +109,8 @@ static struct role load_if_has_id(struct vault_work *w, const char *name, const 
 struct role_search {
     struct vault_work *work;
     const char *id;
-    /* `member` is the "role_id" field as JSON text, so that roles can be searched without
-     * parsing. */
+    /* `prefix` is the key prefix of the mount's roles. `member` is the text "role_id":"ID", which
+     * lets the search skip other roles without parsing their JSON. */
     struct span prefix, member;
     struct role found;
 };
@@ -156,9 +156,9 @@ static bool add_to_filter(void *context, struct span key, const struct kv_versio
     return true;
 }
 
-/* Returns false if no role under the prefix has this role ID, which is given as a JSON string.
- * Anyone can try to log in, so a wrong ID must not cause a scan of all roles. The filter is rebuilt
- * once after each change to the roles. */
+/* A quick check whether a role under `prefix` may have the role ID `id`, given as a JSON string. It
+ * uses a set of ID hashes, which is rebuilt once after each change to the roles. Without it, any
+ * unauthenticated client could cause a scan of all roles by sending a wrong ID. */
 static bool filter_has(struct vault_state *state, const struct kv *kv, struct span prefix,
                        struct span id)
 {
@@ -184,9 +184,9 @@ static struct role find_by_id(struct vault_work *w, const char *id)
     struct span text = vault_encode_json(w, vault_autorelease(w, vault_json_string(span_text(id))));
     s.member = ARENA_JOIN(w->arena, SPAN("\"role_id\":"), text);
     s.prefix = span_text(vault_mount_prefix(w, &w->mount));
-    /* Scan the roles for the ID. A login first asks filter_has whether the ID can exist at all. A
-     * role update skips that filter, because it would build the filter only to invalidate it with
-     * its own write. */
+    /* Scan the roles for the role ID. A login skips the scan if filter_has shows that the ID does
+     * not exist. A role update always scans, because its own write would invalidate the filter
+     * right after building it. */
     if (w->route->op != VAULT_APPROLE_LOGIN ||
         filter_has(vault_state(w->node), w->node->machine.kv, s.prefix, text))
         kv_scan(w->node->machine.kv, s.prefix, 0, visit_role, &s);
@@ -246,9 +246,9 @@ static json_t *id_list(struct vault_work *w, const struct role *r)
     return out;
 }
 
-/* Returns the hash of the secret ID with this accessor, or "". The accessor of a generated secret
- * ID is the first half of its hash, which allows a direct lookup. Custom secret IDs and those from
- * older releases are found by a scan. */
+/* Returns the hash of the secret ID with this accessor, or "". For a generated secret ID, the
+ * accessor is the first half of the ID's hash, which allows a direct lookup. Custom secret IDs and
+ * those from older releases are found by a scan. */
 static const char *find_by_accessor(struct vault_work *w, const struct role *r,
                                     const char *accessor)
 {
@@ -406,8 +406,8 @@ bool vault_on_approle_field(struct vault_work *w)
     json_t *all = vault_autorelease(
         w, vault_fields_with_defaults(VAULT_APPROLE_FIELDS, reads ? r.record : NULL));
     json_t *one = json_pack("{sO}", field, json_object_get(all, field));
-    /* The paths without a dash, "policies" and "period", are Vault's old names of token_ fields.
-     * Return the value under the old name too. */
+    /* "policies" and "period" are Vault's old names for token_policies and token_period, and the
+     * only paths without a dash. For them, return the value under the old name too. */
     if (reads && !strchr(w->names.word, '-'))
         json_object_set(one, w->names.word, json_object_get(all, w->names.word));
     return reads ? vault_respond_data(w, one) : update_role(w, r, vault_autorelease(w, one));
@@ -475,8 +475,8 @@ bool vault_on_secret_id_create(struct vault_work *w)
         ttl_s = bearer_sooner(ttl_s, jsonr_get_integer(w->mount.record, "max_lease_ttl"));
     json_t *id = vault_autorelease(
         w, vault_fields_with_defaults("metadata:m cidr_list:c token_bound_cidrs:c", w->in));
-    /* Give a custom secret ID a random accessor. It may be weak enough to be guessed from an
-     * accessor that contains part of its hash. */
+    /* The accessor normally contains part of the secret ID's hash. A custom secret ID gets a random
+     * accessor instead, because a weak ID could be guessed from that hash. */
     w->wrapped_accessor = vault_make_uuid(w, custom ? NULL : hash);
     vault_set_string(id, "secret_id_accessor", w->wrapped_accessor);
     vault_set_number(id, "secret_id_num_uses", uses);
@@ -547,8 +547,8 @@ struct consumed_use {
     bool written;
 };
 
-/* Consumes one use of a secret ID. This is a separate write, because secret IDs are replicated
- * between regions and tokens are not. */
+/* Consumes one use of a secret ID. This cannot share a write with the creation of the login token,
+ * because secret IDs are replicated between regions and tokens are not. */
 static bool consume_use(struct vault_work *w, const struct role *r, const char *hash, json_t *id)
 {
     struct consumed_use *s = w->state = ARENA_NEW(w->arena, struct consumed_use);

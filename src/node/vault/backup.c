@@ -76,8 +76,8 @@ bool vault_on_key_export(struct vault_work *w)
 
 #define MINIMUMS "min_available_version:i min_decryption_version:i"
 
-/* Appends the components of an ECDSA or RSA key as JSON fields. They are too large for json_t
- * integers, so the text is written from a template in which each # is replaced by the next
+/* Appends the components of an ECDSA or RSA key as JSON fields. The numbers are too large for
+ * json_t, so the JSON text is written directly, from a template in which each # stands for the next
  * component. */
 static void write_numbers(struct vault_work *w, const struct crypto_key_type *type, struct span key,
                           struct buf *b)
@@ -125,9 +125,9 @@ static bool has_gaps(const struct vault_key *k)
     return k->latest - k->versions.items[0].number >= (int64_t)k->versions.n;
 }
 
-/* In Vault's backup format, the archive is an array indexed by key version. If the version numbers
- * have gaps (core/region/era.h), an object is written instead. Vault refuses such a backup before
- * it stores anything. */
+/* Encodes a transit key in Vault's backup format, whose archive is an array indexed by key version.
+ * If the version numbers have gaps (core/region/era.h), the archive is written as an object
+ * instead. Vault cannot restore such a backup, and safely rejects it before storing anything. */
 static struct span encode_backup(struct vault_work *w, const struct vault_key *k)
 {
     json_t *policy = vault_autorelease(
@@ -308,10 +308,10 @@ static bool restore_versions(struct vault_work *w, struct vault_key *k, json_t *
     return true;
 }
 
-/* Restores min_available_version and min_decryption_version from the original values in `minimums`.
- * After a forced failover, a key's version numbers may start far above 1 (core/region/era.h). For
- * Vault's sake, the backup then raises both settings as if the lower versions had been trimmed.
- * Keeping the raised values would permanently disable lower versions that another region
+/* Restores the original min_available_version and min_decryption_version from `minimums`. A backup
+ * has raised values if the key's version numbers start far above 1, as after a forced failover
+ * (core/region/era.h). Vault's format can express that only as if the lower versions had been
+ * trimmed. Keeping the raised values would permanently disable lower versions that another region
  * created. */
 static void restore_minimums(struct vault_key *k, json_t *minimums)
 {

@@ -1,11 +1,12 @@
-/* Finds a token's creators: its ancestor tokens and its user. Whatever is denied to a creator is
- * denied to the token, so leaving a policy out of a new token never lifts a "deny". Parents and
- * users are looked up on each request. An orphan token has no parent, so it stores its creators'
- * policy names and aliases.
+/* Finds a token's creators: its ancestor tokens and its user. A "deny" rule that applies to a
+ * creator also applies to the token, so nobody can escape one by creating a token without that
+ * policy. Parents and users are looked up on each request. An orphan token has no parent, so it
+ * stores its creators' policy names and aliases.
  *
- * A token also stores every role that its user has had, because the policy of a lost role keeps
- * restricting the token. The roles are recorded when the token is issued, and then by the leader's
- * periodic scan. It therefore does not matter how the user loses a role, or in which region. */
+ * A token also stores every role that its user has had, because a role's policy keeps restricting
+ * the token after the user loses the role. The roles are recorded in advance: when the token is
+ * issued, and then by the leader's periodic scan. Nothing therefore needs to happen when a role is
+ * removed, in whichever way or region. */
 #include "node/vault/vault_int.h"
 
 /* Returns the fields of a token that decide which policy rules apply to it. */
@@ -29,8 +30,8 @@ static bool is_same_identity(const struct bearer_token *a, const struct bearer_t
            span_equal(a->alias_meta, b->alias_meta);
 }
 
-/* Adds `creator` to the list of t's creators. Skips it if it cannot deny anything beyond what t or
- * the listed creators deny. */
+/* Adds `creator` to the list of creators whose "deny" rules apply to token `t`. Skips a creator
+ * that adds no restriction: root, or one with the same identity as `t` or as a listed creator. */
 static void add_creator(struct vault_work *w, const struct bearer_token *t,
                         const struct bearer_token *creator, struct vault_creator **list)
 {
@@ -64,8 +65,8 @@ const struct vault_creator *vault_list_token_creators(struct vault_work *w,
 {
     struct vault_creator *list = NULL;
     struct bearer_token above = *t;
-    /* A token without its own list of policies uses all of its user's roles. So do the tokens that
-     * created it, which therefore cannot deny anything more. */
+    /* A token without its own list of policies has all of its user's roles. The tokens that created
+     * it have the same roles, so they add no "deny" rules and need not be listed. */
     if (!t->chosen)
         return NULL;
     if (t->user.len)
@@ -149,8 +150,9 @@ bool vault_make_token_orphan(struct vault_work *w, struct bearer_token *t)
     buf_open(&all, w->arena->alloc);
     buf_open(&one, w->arena->alloc);
     for (const struct vault_creator *c = creators; c && can_store; c = c->next) {
-        /* Do not store a creator that has no policies of its own. Its restrictions come from the
-         * user's roles, which already apply to the orphan token because it has the same user. */
+        /* Do not store a creator token that has no policies of its own. Its restrictions come from
+         * its user's roles, and those apply to the orphan token anyway, because both tokens have
+         * the same user. */
         if (!c->token.chosen)
             continue;
         buf_reset(&one);

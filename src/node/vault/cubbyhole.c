@@ -2,7 +2,7 @@
  * storage.
  *
  * Entries are encrypted with a key derived from the token. The store holds only a hash of the
- * token, so even root cannot read them without it. */
+ * token, so even root cannot read the entries without knowing the token. */
 #include "node/vault/vault_int.h"
 
 enum { CUBBYHOLE_ENTRIES_MAX = 100 };
@@ -55,7 +55,8 @@ static bool write_entry(struct vault_work *w, const struct vault_token_ref *h, c
     if (!vault_store_get(w, place) &&
         vault_count_keys(w, entry_key(w, h, "")) >= CUBBYHOLE_ENTRIES_MAX)
         return VAULT_BAD(w, "a cubbyhole has at most %d entries", CUBBYHOLE_ENTRIES_MAX);
-    /* Fail if the token was deleted, because nothing would ever remove the entry. */
+    /* Fail if the token has been deleted meanwhile. Cubbyhole entries are removed with their token,
+     * so this one would remain forever. */
     if (!secrets_store_get(w->node, h->key))
         return vault_check_err(w, ERR_AUTH_TOKEN);
     txn_require_unchanged(w->txn, w->node->machine.kv, h->key);
@@ -84,9 +85,9 @@ bool vault_on_cubbyhole(struct vault_work *w)
 
 /* ---- response wrapping ---- */
 
-/* Ties the wrapping token `t` to the user of the token `creator`. It becomes invalid when that
- * user, or the credential that the user logged in with, does. Revoking `creator` alone does not
- * affect it. For an administrator, `t` is tied only to the user and not to the credential. */
+/* Ties the wrapping token `t` to the user of the token `creator`, and to that user's login
+ * credential. `t` becomes invalid when either of them does, but not when only `creator` is revoked.
+ * For an administrator, `t` is tied only to the user. */
 static void bind_to_creator(struct vault_work *w, const struct bearer_token *creator,
                             struct bearer_token *t)
 {
@@ -133,8 +134,9 @@ static bool wrap(struct vault_work *w, const struct bearer_token *creator, struc
 bool vault_wrap_response(struct vault_work *w)
 {
     int64_t ttl_s = w->request.wrap_ttl_s;
-    /* On a route that needs no token, such as a login, the wrapping token gets no creator. Its
-     * validity must not depend on an unrelated token that the client happened to send. */
+    /* On a route that needs no authentication, such as a login, the wrapping token records no
+     * creator. Otherwise its validity would depend on an unrelated Vault token that the client
+     * happened to send. */
     const struct bearer_token nobody = { 0 };
     return wrap(w, w->route->access & VAULT_OPEN ? &nobody : &w->caller.token, w->answer.body,
                 span_text(w->request.path),
@@ -147,7 +149,8 @@ bool vault_on_wrap(struct vault_work *w)
     return w->request.wrap_ttl_s || VAULT_BAD(w, "endpoint requires response wrapping to be used");
 }
 
-/* The response is returned only after the token's removal is applied, so it can be unwrapped only
+/* Handles unwrap, rewrap and lookup of a wrapped response. The response is sent only after the
+ * deletion of the wrapping token has been applied, which guarantees that it is unwrapped at most
  * once. */
 bool vault_on_unwrap(struct vault_work *w)
 {

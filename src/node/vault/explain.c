@@ -28,7 +28,8 @@ static bool token_of_policies(struct vault_work *w, struct span list)
     return true;
 }
 
-/* `name` is NAME, or MOUNT/NAME for a mount other than "approle". */
+/* Sets w->caller.token to the token that a login with this AppRole would get. `name` is "ROLE", or
+ * "MOUNT/ROLE" for a mount other than "approle". */
 static bool token_of_approle(struct vault_work *w, const char *name)
 {
     const char *slash = strrchr(name, '/');
@@ -40,8 +41,8 @@ static bool token_of_approle(struct vault_work *w, const char *name)
            VAULT_FAIL(w, 404, "AppRole \"%s\" does not exist", name);
 }
 
-/* Sets w's token to the one that the subject of the can-i query would send. If `name` is a user,
- * prefixes such as "approle:" in it are not interpreted. */
+/* Sets w's Vault token to the one that `name`, the subject of a can-i query, would use. If
+ * `is_user` is set, `name` is taken as a user name even if it has a prefix such as "approle:". */
 static bool find_subject(struct vault_work *w, struct span name, bool is_user)
 {
     if (is_user) {
@@ -113,8 +114,8 @@ static const char *find_names(struct vault_work *w, const struct policy_match *r
     return can_i_quote_names(names, out->n_names, w->arena);
 }
 
-/* Returns the match that explains a refusal: the first that denies, or else the first that does not
- * allow the request. */
+/* Returns the matched policy rule that explains a refusal. That is the first rule with an explicit
+ * "deny", or else the first that does not grant the request. */
 static const struct vault_match *find_refusal(struct vault_work *w)
 {
     const struct vault_match *all = vault_match_request_to_policies(w), *m;

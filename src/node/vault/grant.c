@@ -6,10 +6,12 @@
  * check whether the credential that created it was revoked. */
 enum { UNRECORDED_ORIGIN_TTL_MS = 3600 * 1000 };
 
-/* Used during an upgrade, while older members cannot read a token's origin (the credential whose
- * revocation also revokes the token). Clears the origin of `t` and limits its lifetime instead. A
- * token that depends only on a password or a parent token is exempt from UNRECORDED_ORIGIN_TTL_MS,
- * because the periodic scan fills in its origin after the upgrade. */
+/* Clears the origin of token `t`, and limits its lifetime instead. The origin is the credential
+ * whose revocation also revokes the token. This is used during an upgrade, while older members
+ * cannot read origins.
+ *
+ * UNRECORDED_ORIGIN_TTL_MS does not apply to a token that depends only on a password or a parent
+ * token, because the periodic scan fills in its origin after the upgrade. */
 static void replace_origin_by_deadline(struct vault_work *w, struct bearer_token *t)
 {
     enum bearer_origin_kind kind = t->origin.kind;
@@ -56,9 +58,9 @@ static void record_unknown_names(struct vault_work *w, struct bearer_token *t,
     t->unknown_names = vault_join_commas(w, unknown);
 }
 
-/* Computes the token's lifetime, stores the token and adds it to the response. A token that carries
- * a user's roles is limited only by the credential that created it and by the mount's
- * max_lease_ttl, if set. */
+/* Computes the token's lifetime, stores the token and adds it to the response. The default maximum
+ * TTL does not apply to a token that carries a user's roles. Such a token is still limited by the
+ * credential that created it, and by the mount's max_lease_ttl if that is set. */
 static bool issue_token(struct vault_work *w, struct vault_token_ref *h, int64_t ttl_s,
                         int64_t max_s)
 {
@@ -75,7 +77,8 @@ static bool issue_token(struct vault_work *w, struct vault_token_ref *h, int64_t
     t->ttl_ms = t->period_ms ? t->period_ms : ttl_s * 1000;
     if (!check_origin(w, t))
         return false;
-    /* A child of a root token that requests no TTL lasts as long as its parent. */
+    /* If a root token is created as a child of another token and without a TTL, it lasts as long as
+     * its parent. */
     if (t->ttl_ms || max_ms || !t->parent.len || !vault_is_root(w, t) ||
         !vault_is_supported_by_cluster(w)) {
         t->ttl_ms = t->ttl_ms ? t->ttl_ms
@@ -91,8 +94,9 @@ static bool issue_token(struct vault_work *w, struct vault_token_ref *h, int64_t
     return true;
 }
 
-/* True if the token type is "batch". The mount's or role's setting (`outer`) wins if it is
- * "service" or "batch"; with "default-...", the more specific setting (`inner`) wins. */
+/* True if the token type is "batch". `outer` is the setting of the mount or role, and `inner` the
+ * more specific setting. If `outer` is "service" or "batch", it is final. If it is
+ * "default-service" or "default-batch", `inner` can override it. */
 static bool is_batch(const char *outer, const char *inner)
 {
     bool fixed = !strcmp(outer, "service") || !strcmp(outer, "batch");
@@ -177,8 +181,8 @@ bool vault_login(struct vault_work *w, const struct vault_login *l)
                    .uses = jsonr_get_integer(role, "token_num_uses") }
     };
     struct bearer_token *t = &h.token;
-    /* Check the token's bound networks at login, except with AppRole, where one application may log
-     * in on behalf of another. */
+    /* Check that the client's address is within the new token's bound CIDRs. AppRole logins are
+     * exempt, because one application may log in to get a token for another. */
     if (t->networks.len && w->mount.engine != VAULT_ENGINE_APPROLE &&
         !bearer_networks_have(t->networks, span_text(vault_client_address(w))))
         return vault_check_err(w, ERR_USER_EMPTY);
@@ -230,8 +234,8 @@ static bool role_has_allowlist(json_t *role)
            json_array_size(json_object_get(role, "allowed_policies_glob"));
 }
 
-/* Returns NULL if the caller may grant the policy, or else the reason. held lists the caller's own
- * policies. */
+/* Returns NULL if the caller may grant the policy `name` to a new token, and otherwise an error
+ * message. `held` lists the caller's own policies. */
 static const char *check_grantable(struct vault_work *w, json_t *role, json_t *held,
                                    const char *name)
 {
@@ -256,10 +260,10 @@ static void warn_if_unknown(struct vault_work *w, const char *name)
         vault_warn(w, VAULT_TEXT(w, "Policy \"%s\" does not exist", name));
 }
 
-/* Returns the requested policy name in the letter case that the new token must store. Policy names
- * ignore case, but they also grant the role of that name, and role names are case-sensitive. A
- * caller that may only pass on its own policies (`held`) therefore gets its own spelling: holding
- * "Ops" must not yield the role "ops". */
+/* Returns the requested policy name in the letter case that the new token must store. Case matters
+ * because a policy name also grants the role of that name, and role names are case-sensitive. If
+ * the caller may only pass on its own policies (`held`), the spelling is taken from that list. A
+ * caller that holds "Ops" thus cannot grant the role "ops". */
 static const char *spell_name(struct vault_work *w, json_t *role, json_t *held, const char *name)
 {
     if (vault_list_contains(held, name) || strcmp(name, "root") == 0 ||
@@ -296,7 +300,8 @@ static bool choose_policies(struct vault_work *w, json_t *role, struct bearer_to
             vault_list_insert_sorted(names, span_text(name));
     }
     if (!parent->chosen && (wanted == held || vault_list_contains(names, "root")))
-        return true; /* the token follows its user's roles, even when they change */
+        /* Store no policy list, so that the token always has its user's current roles. */
+        return true;
     if (!no_default && !check_grantable(w, role, held, "default"))
         vault_list_insert_sorted(names, SPAN("default"));
     t->chosen = true;
@@ -338,8 +343,8 @@ static bool wants_orphan(struct vault_work *w, json_t *role)
 }
 
 /* Ties the new token `t` to the credential that its creator logged in with, so that revoking the
- * credential revokes the token. An orphan token that a caller with "sudo" creates is exempt if it
- * has its own list of policies or belongs to root. Vault also requires "sudo" for -orphan. */
+ * credential revokes the token. An orphan token is left independent if it has its own list of
+ * policies or belongs to root. That exception needs "sudo", as -orphan does in Vault. */
 static void set_origin(struct vault_work *w, json_t *role, struct bearer_token *t)
 {
     const struct bearer_token *creator = &w->caller.token;
@@ -350,8 +355,8 @@ static void set_origin(struct vault_work *w, json_t *role, struct bearer_token *
         t->origin = (struct bearer_origin){ .kind = BEARER_ORIGIN_NONE };
 }
 
-/* A child token inherits its parent's user, networks and alias; an orphan inherits only the
- * user. */
+/* Copies the creator's properties to the new token `t`. A child token inherits the user, the
+ * allowed networks and the alias. An orphan token inherits only the user. */
 static void inherit(struct vault_work *w, json_t *role, struct bearer_token *t)
 {
     const struct bearer_token *parent = &w->caller.token;
@@ -422,8 +427,8 @@ bool vault_on_token_role(struct vault_work *w)
         return false;
     const char *suffix = jsonr_get_string(role, "path_suffix");
     vault_set_string(role, "name", w->names.name);
-    /* Entity aliases are not supported, so validation accepts only an empty list. Store that list
-     * to match Vault, which returns [] once the field was written and null before. */
+    /* Store the empty list, because Vault returns [] for this field once it was written, and null
+     * before. Validation accepts no other value, since entity aliases are not supported. */
     if (json_object_get(w->given, "allowed_entity_aliases"))
         json_object_set_new(role, "allowed_entity_aliases", json_array());
     return (!suffix[0] || vault_check_name(w, suffix)) && vault_validate_role(w, role) &&

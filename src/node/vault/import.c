@@ -22,8 +22,8 @@ static bool read_time(json_t *object, const char *name, int64_t *ms)
            (moment_read(span_text(jsonr_get_string(object, name)), ms) && *ms >= 0);
 }
 
-/* Vault does not return the data of a deleted version, so such a version is imported as
- * destroyed. */
+/* Adds one version of a Vault secret to `im`. Returns NULL or an error message. A deleted version
+ * is imported as destroyed, because Vault does not return its data. */
 static const char *read_version(struct vault_work *w, json_t *given, int64_t number,
                                 struct imported_secret *im)
 {
@@ -73,7 +73,7 @@ static const char *read_secret(struct vault_work *w, json_t *given, struct impor
 }
 
 /* Hashes a secret's record, leaving out the fields that a key rotation changes. The ciphertexts are
- * included if boxes is set. */
+ * included only if `boxes` is true. */
 static const char *fingerprint(struct vault_work *w, const struct secret *s, bool boxes)
 {
     struct secret copy = *s;

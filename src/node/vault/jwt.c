@@ -339,8 +339,8 @@ static double leeway(json_t *role, const char *name, double usual)
     return set < 0 ? 0 : set ? (double)set : usual;
 }
 
-/* As in Vault, a missing "exp" or "nbf" is derived from the other timestamps and the role's
- * leeway. */
+/* Checks the time claims of a JWT. As in Vault, a missing "exp" or "nbf" is derived from the other
+ * timestamps and the role's leeway. */
 static const char *check_times(struct vault_work *w, json_t *role, json_t *claims)
 {
     static const char *const names[] = { "iat", "nbf", "exp" };
@@ -426,7 +426,8 @@ bool vault_jwt_find_login_role(struct vault_work *w, const char *name, struct va
     return l->role || VAULT_BAD(w, "role \"%s\" could not be found", folded);
 }
 
-/* A token that was read from a file may end with a line break, which is stripped. */
+/* Parses the request's "jwt" field and returns its claims, without verifying them. A trailing line
+ * break is stripped, because clients often read the JWT from a file. */
 json_t *vault_jwt_parse_unverified(struct vault_work *w, struct jwt_parts *out)
 {
     const char *given = jsonr_get_string(w->in, "jwt");

@@ -8,8 +8,8 @@
  * arena. */
 struct vault_fetch {
     struct fetch request;
-    /* Read on the worker thread. If the file exists, its token replaces the request's first
-     * header. */
+    /* Path of a file with a bearer token, read on the worker thread. If the file exists, its token
+     * replaces the request's first header. */
     const char *token_file;
     enum err err;
 };
@@ -36,8 +36,8 @@ struct vault_signature {
     size_t n_pems, n_keys;
     bool checked, valid;
 };
-/* Verifies the signature against PEM keys or a JSON Web Key Set. Returns true once s->valid holds
- * the result. */
+/* Verifies the signature against PEM keys or a JSON Web Key Set, on a worker thread. Returns true
+ * once the check has finished; s->valid then holds the result. */
 bool vault_verify_signature(struct vault_work *w, struct vault_signature *s, json_t *pems,
                             const char *key_set);
 /* True if the claim matches wanted. Either may be an array, in which case any matching element

@@ -3,14 +3,15 @@
 #include "core/region/era.h"
 #include "node/vault/key.h"
 
-/* NIST SP 800-38D 8.3 allows 2^32 encryptions with random nonces under one key. Regions count
- * separately, so keys are rotated well before that limit. */
+/* NIST SP 800-38D 8.3 allows 2^32 encryptions with random nonces under one key. Each region counts
+ * only its own encryptions, so keys are rotated well before that limit. */
 #define ENCRYPTIONS_MAX (1LL << 32)
 #define ENCRYPTIONS_ROTATE (1LL << 29)
 
 enum { RESERVE_MIN = 4096, RESERVE_MAX = 1 << 20, ALLOWANCES_MAX = 65536, ROTATE_MIN_S = 3600 };
 
-/* The settings that cannot be turned off, in the order of enum vault_disclosure. */
+/* The transit key settings that cannot be turned off once they are on, in the order of enum
+ * vault_disclosure. */
 static const char *const for_good[] = { "exportable", "allow_plaintext_backup" };
 
 /* ---- storage ---- */
@@ -87,13 +88,13 @@ static void insert_version(struct secret_keys *all, const struct secret_key *v)
     all->items[at] = *v;
 }
 
-/* Returns the name of the setting that must be enabled before `other` may be exported or backed up,
- * or NULL if none is missing. `other` is an archived key that another region wrote under the name
- * of `k`.
+/* Returns the name of a setting that must still be enabled before `other` may be exported or backed
+ * up, or NULL if there is none. `other` is an archived transit key that another region wrote under
+ * the same name as `k`.
  *
- * Either `other` has the setting itself, or it was set through the config endpoint of `k`, which
- * records it as "kept_SETTING". The plain settings of `k` do not count, or creating an exportable
- * key of the same name would expose `other`. */
+ * A setting counts as enabled if `other` has it, or if `k` has "kept_SETTING", which only the
+ * config endpoint of `k` sets. The ordinary settings of `k` do not count. Otherwise anyone could
+ * expose `other` by creating an exportable key with its name. */
 static const char *missing_setting(struct vault_work *w, const struct vault_key *k,
                                    const struct vault_key *other, enum vault_disclosure what)
 {
@@ -216,7 +217,8 @@ bool vault_key_add_version(struct vault_work *w, struct vault_key *k, int64_t ve
     return true;
 }
 
-/* Below cluster version 8, only a plain AES key can be saved, without settings or material. */
+/* Stores a transit key. Below cluster version 8, this works only for a plain AES key, because the
+ * older format has no settings or separate key material. */
 bool vault_key_save(struct vault_work *w, struct vault_key *k)
 {
     const char *why;
@@ -234,7 +236,7 @@ bool vault_key_save(struct vault_work *w, struct vault_key *k)
     buf_open(&b, w->arena->alloc);
     secret_keys_write(&k->versions, &b);
     struct span bytes = vault_move_buf_to_arena(w->arena, &b);
-    /* The write fails if the root keys have changed. */
+    /* Make the write fail if the root keys change before it is applied. */
     vault_txn_require_unchanged(w, SECRET_SEAL);
     vault_txn_require_mount_enabled(w, &w->mount);
     vault_put(w, k->at, bytes);

@@ -1,9 +1,11 @@
 /* key: the keys of the transit engine.
  *
- * A transit key is a key ring (seal.c) with settings. Each version's ring key encrypts that
- * version's key material. Versions created before cluster version 8 have no material: their ring
- * key encrypts data directly and binds the ciphertexts to the key's name. All other versions use
- * Vault's formats, so keys and ciphertexts can move between Vault and confman. */
+ * A transit key is stored as a key ring (seal.c) with settings. Each version has a key in the ring,
+ * which encrypts the version's key material. That material is used in Vault's formats, so keys and
+ * ciphertexts can move between Vault and confman.
+ *
+ * Versions created before cluster version 8 have no separate material. Their key in the ring
+ * encrypts data directly, and binds the ciphertexts to the transit key's name. */
 #pragma once
 #include "node/vault/vault_int.h"
 
@@ -27,7 +29,7 @@ struct vault_key {
     size_t room;                 /* capacity of versions.items; 0 until a version is added */
     json_t *settings;
     const struct crypto_key_type *type;
-    int64_t latest, oldest; /* oldest is the lowest version that may be used */
+    int64_t latest, oldest; /* the newest key version, and the oldest one that may still be used */
 };
 
 struct vault_kept {
@@ -47,14 +49,14 @@ bool vault_key_load(struct vault_work *w, const char *at, struct vault_key *out)
  * can write a key of one name concurrently; the write that loses the conflict is archived. Each
  * archived key has its own settings and versions. */
 struct vault_kept vault_key_load_archived_versions(struct vault_work *w, const struct vault_key *k);
-/* Adds the versions from vault_key_load_archived_versions to `k`, which must not be saved
- * afterwards. A version is added only if it has the same key type and a number that `k` does not
- * use. `what` is how much the response will reveal; versions whose settings forbid that are left
- * out, with a warning. */
+/* Adds the archived versions (vault_key_load_archived_versions) to `k` in memory; `k` must not be
+ * saved afterwards. A version is added only if it has the key type of `k` and a number that `k`
+ * does not use. `what` says how much of the key the response will reveal. Versions whose settings
+ * forbid revealing that much are left out, with a warning. */
 void vault_key_add_archived_versions(struct vault_work *w, struct vault_key *k,
                                      enum vault_disclosure what);
-/* Returns the lowest version that may encrypt and sign. It is above the latest version if another
- * home region rotated the key and then retired the older versions. */
+/* Returns the lowest key version that may encrypt and sign. The result can exceed the key's latest
+ * version here, if another home region rotated the key and then retired the older versions. */
 int64_t vault_key_min_encryption_version(const struct vault_key *k);
 /* Returns ERR_OK if the key has this version, and its root key is available. */
 enum err vault_key_check_version(struct vault_work *w, const struct vault_key *k, int64_t version);

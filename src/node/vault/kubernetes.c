@@ -1,5 +1,6 @@
-/* The Kubernetes auth method. The API server validates the service account token (TokenReview), so
- * the token of a deleted pod is rejected. The reviewer's own token is stored like a transit key. */
+/* The Kubernetes auth method. The Kubernetes API server validates the client's service account
+ * token (TokenReview), so the token of a deleted pod is rejected. The token with which confman
+ * calls the API server is stored encrypted, like a transit key. */
 #include <unistd.h>
 #include "base/text.h"
 #include "node/vault/jwt.h"
@@ -13,10 +14,10 @@ static bool load_reviewer(struct vault_work *w, struct vault_key *k)
     return vault_key_load(w, VAULT_TEXT(w, SECRET_TRANSIT "~%s/reviewer", w->mount.store), k);
 }
 
-/* True if a token for calling Kubernetes' TokenReview API is stored and belongs to `config`. The
- * token and the config are separate keys, so a conflict between regions can pair one region's
- * config with another's token. A config with "no_reviewer" therefore ignores the token, which may
- * be for another API server. */
+/* True if `config` has a stored reviewer token for calling Kubernetes' TokenReview API. If the
+ * config says "no_reviewer", any stored token is ignored. The token and the config are separate
+ * keys, so after a conflict between regions the token may come from another config, for a different
+ * API server. */
 static bool has_reviewer(json_t *config, const struct vault_key *reviewer)
 {
     return reviewer->latest && !jsonr_get_bool(config, "no_reviewer");
@@ -128,8 +129,9 @@ static bool check_account(struct vault_work *w, json_t *config, json_t *claims,
     return true;
 }
 
-/* Sends the TokenReview. It authenticates with the configured reviewer token, else this pod's
- * service account, else the caller's token. */
+/* Sends the TokenReview request to Kubernetes. To authenticate, it uses the first available of
+ * these tokens: the configured reviewer token, this pod's service account token, and the JWT that
+ * the caller is logging in with. */
 static bool request_review(struct vault_work *w, json_t *config, json_t *role,
                            struct vault_fetch *f)
 {

@@ -23,8 +23,8 @@ bool vault_on_kv(struct vault_work *w)
     return vault_dispatch_to_secret_store(w, a);
 }
 
-/* KV version 1 tells clients when to read again: after the secret's own "ttl" field, or else the
- * mount's TTL. */
+/* Returns the lease duration of a KV version 1 response, which tells the client when to read again.
+ * It is the secret's own "ttl" field, or else the mount's TTL. */
 static int64_t refresh_after_s(struct vault_work *w, struct span data)
 {
     const char *why;
@@ -47,8 +47,9 @@ static bool respond_result(struct vault_work *w)
     buf_grow(&b, a->data.len + 200);
     vault_kv_encode_data(a, w->arena, &b);
     w->out.data_text = vault_move_buf_to_arena(w->arena, &b);
-    /* Respond with 404 and the version's metadata if a read or PATCH finds a deleted version. A
-     * read then has no data, and a PATCH leaves `a->settings` unset because it wrote nothing. */
+    /* Respond with 404 and the version's metadata if a read or PATCH finds a deleted version. For a
+     * read, the sign of that is empty data. For a PATCH, it is that `a->settings` is unset, because
+     * nothing was written. */
     if (reads ? !a->data.len : a->ask->verb == SECRET_PATCH && !a->settings)
         w->out.status = 404;
     else if (reads && a->ask->unversioned)

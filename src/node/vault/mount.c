@@ -1,11 +1,13 @@
 /* The mount table of secrets engines and auth methods: path lookup, sys/mounts and sys/auth.
  *
- * A mount is the record "confman/mount/PATH/". Without a record, transit/, auth/approle/ and
- * auth/userpass/ are built in, and any other first path segment is a KV version 2 mount of the
- * namespace with that name. A mount's data is kept under its storage name ("store"), so a remount
- * rewrites only one record. A storage name that is in use hides the built-in mount of that name.
- * core/mount decides which records are in effect, and core/region/parent.c lists the keys that
- * belong to a mount. */
+ * A mount is stored as the record "confman/mount/PATH/". Some mounts need no record: transit/,
+ * auth/approle/ and auth/userpass/ are built in, and any other first path segment is a KV version 2
+ * mount of the namespace with that name.
+ *
+ * A mount's data is kept under a storage name ("store") that does not change with its path, so a
+ * remount rewrites only one record. If a mount uses the storage name of a built-in mount, the
+ * built-in one is hidden. core/mount decides which records are in effect, and core/region/parent.c
+ * lists the keys that belong to a mount. */
 #include "base/version.h"
 #include "base/text.h"
 #include "core/keys/keys.h"
@@ -14,14 +16,17 @@
 enum {
     MOUNT_PATH_MAX = 128,
     STORE_STEM_MAX = SECRET_NAMESPACE_MAX - 9,
-    OTHER_ACCESSORS_MAX = TXN_MAX / 2, /* leaves room for the rest of the transaction */
+    /* Limit on additional mount accessors deleted in one transaction, to leave room for its other
+     * operations. */
+    OTHER_ACCESSORS_MAX = TXN_MAX / 2,
     DUPLICATES_MAX = 4, /* Maximum number of duplicate mount records that one change removes. */
 };
 
 static const struct kind {
     const char *type;
     enum vault_engine engine;
-    /* Path and description of the built-in mount. A mount with a description is always listed. */
+    /* Path and description of this engine's built-in mount. If the description is not empty, the
+     * mount always appears in the list of mounts. */
     const char *path, *description;
     bool fixed; /* cannot be enabled, moved or disabled */
 } kinds[] = {
@@ -216,8 +221,8 @@ static json_t *record_of(struct vault_work *w, const struct vault_mount *m)
 }
 
 /* Fills in `m` from `d`, a mount that became inactive by losing a conflict between regions
- * (core/mount). If the record of `d` is gone, `m` gets default settings and a UUID that yields the
- * same accessor as before. */
+ * (core/mount). If `d` has no stored record, `m` gets default settings. Its UUID is then chosen so
+ * that the mount accessor, which is derived from the UUID, stays the same. */
 static void from_displaced(struct vault_work *w, const struct mount *d, struct vault_mount *m)
 {
     const char *name = mount_name(d, w->arena);
@@ -353,8 +358,9 @@ bool vault_on_ui_mounts(struct vault_work *w)
                                            describe_all(w, false, true)));
 }
 
-/* `vault kv` sends this preflight request before each command. A caller without permissions cannot
- * tell whether the mount exists. */
+/* Reports which mount a path belongs to. The `vault kv` CLI sends this request before each command.
+ * A missing mount and missing permissions give the same 403, so that the response does not reveal
+ * whether the mount exists. */
 bool vault_on_ui_mount(struct vault_work *w)
 {
     struct vault_mount m;
@@ -593,8 +599,8 @@ static const struct mount *sharing_roles(struct vault_work *w, const struct vaul
     return x;
 }
 
-/* Deletes the data that is keyed only by the mount's storage name (`m->store`), and releases the
- * name. Mounts of different types that have the same storage name share this data. */
+/* Deletes the mount's data whose keys contain its storage name (`m->store`) but not its type, and
+ * frees that name for reuse. All mounts with the same storage name share this data. */
 static void remove_store(struct vault_work *w, const struct vault_mount *m)
 {
     if (mount_is_auth_path(m->path))
@@ -638,8 +644,9 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
     }
     if (mount_is_auth_path(m->path))
         remove_accessors(w, m);
-    /* Write a marker key that revokes all earlier tokens of a built-in auth method. Deleting the
-     * method's accessor is not enough, because those tokens may not record one. */
+    /* Write a marker key that revokes all tokens that this built-in auth method has issued.
+     * Deleting the mount's accessor revokes only the tokens that store that accessor, and tokens of
+     * a built-in method may not. */
     if (is_built_in_auth(m->store))
         vault_put(w, VAULT_TEXT(w, BEARER_MOUNT_MARKERS "%s", m->store),
                   span_text(vault_make_uuid(w, NULL)));
@@ -701,8 +708,8 @@ static const char *without_slashes(struct vault_work *w, const char *path)
     return arena_text(w->arena, s);
 }
 
-/* A remount is complete by the time of the response. The mount's record keeps the migration ID for
- * the status endpoint. */
+/* Moves a mount to another path. Unlike in Vault, the move is complete when the response is sent.
+ * The migration ID is stored in the mount's record, for clients that poll the status endpoint. */
 bool vault_on_remount(struct vault_work *w)
 {
     const char *from = without_slashes(w, jsonr_get_string(w->in, "from"));

@@ -7,8 +7,9 @@
 #define POLICIES "confman/policy/"
 #define PASSWORD_POLICIES VAULT_RECORDS "password-policy/"
 
-/* As in Vault, policy names ignore case and are stored in lower case. Role names keep their case.
- * Only a raw write can store a policy in another spelling. */
+/* Looks up a stored policy by its exact name, and then by its name in lower case. As in Vault,
+ * policy names are stored in lower case, but `name` may be a role's name, which keeps its case.
+ * Only a raw write to the store can create a policy name with capitals. */
 static const struct kv_version *find_stored(struct vault_work *w, const char *prefix,
                                             const char *name)
 {
@@ -50,8 +51,8 @@ json_t *vault_get_policy(struct vault_work *w, const char *name)
 }
 
 /* Returns the text of a deleted policy, which is stored in the key that reserves its name. Earlier
- * releases left that key's value empty. The text is kept because a policy can restrict other
- * policies: by a "deny", by a more specific rule that grants less, or by constraints on
+ * releases left that value empty. The text is kept because a deleted policy must still restrict the
+ * tokens that list it: by a "deny", by a more specific rule that grants less, or by constraints on
  * parameters. */
 struct span vault_deleted_policy_text(struct vault_work *w, const char *name)
 {
@@ -72,9 +73,9 @@ size_t vault_policy_size(struct vault_work *w, const char *name)
     return text_of(w, name).len;
 }
 
-/* True if a name in the token's policy list grants the confman role of that name. It does not if a
- * policy has that name, even a deleted one, because deleting a policy must never add permissions.
- * Nor does it if the role was created after the token. */
+/* True if a name in the token's policy list grants the confman role of that name. False if a policy
+ * has or had that name, because deleting a policy must never add permissions. Also false if the
+ * role was created after the token. */
 bool vault_policy_name_is_role(struct vault_work *w, const struct bearer_token *t, const char *name)
 {
     for (struct span rest = t->unknown_names; rest.len;)
@@ -90,7 +91,8 @@ bool vault_role_exists(struct vault_work *w, const char *name)
            ERR_OK;
 }
 
-/* Counts the roles whose name is this policy name in some letter case, and returns one of them. */
+/* Returns the number of roles whose name equals the policy name, ignoring case. Sets *role to one
+ * of them. */
 static size_t find_roles(struct vault_work *w, const char *name, const char **role)
 {
     struct auth_names all;
@@ -114,9 +116,9 @@ const char *vault_restore_role_name_case(struct vault_work *w, const char *name)
     return find_roles(w, name, &role) == 1 ? role : name;
 }
 
-/* Adds a warning to the response if the policy has a "deny" rule that restricts confman users less
- * than its author may expect. Such users are subject only to policies named after their roles, so
- * not to "default". Even those policies apply only in the Vault API. */
+/* Adds a warning to the response if the policy has a "deny" rule that will not fully apply to
+ * confman users. The policy "default" does not apply to them at all. A policy that is named after
+ * one of their roles does, but only in the Vault API. */
 static void warn_if_deny_cannot_bind(struct vault_work *w, const char *name, json_t *rules)
 {
     const char *role = NULL;

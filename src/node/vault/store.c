@@ -21,9 +21,8 @@ const struct kv_version *vault_store_get(struct vault_work *w, const char *key)
     return secrets_store_get(w->node, span_text(key));
 }
 
-/* Returns the end of the key range that starts at `prefix`. For the built-in transit mount, the
- * range ends at "~", because the other transit mounts store their keys under the same prefix
- * followed by "~". */
+/* Returns the end of the key range that starts at `prefix`. The range of the built-in transit mount
+ * ends before `prefix` + "~", where the keys of the other transit mounts begin. */
 static struct span end_of(struct vault_work *w, const char *prefix)
 {
     return strcmp(prefix, SECRET_TRANSIT) == 0 ? SPAN(SECRET_TRANSIT "~")
@@ -234,7 +233,8 @@ const char *vault_encode_base64(struct vault_work *w, struct span bytes, bool ur
     return (const char *)vault_move_buf_to_arena(w->arena, &b).data;
 }
 
-/* Line breaks are ignored, because the base64 command wraps its output. */
+/* Decodes base64 into *out. Returns NULL or an error message. Line breaks are ignored, because the
+ * base64 command wraps its output. */
 const char *vault_decode_base64(struct vault_work *w, const char *text, struct span *out)
 {
     static const char alphabet[] =

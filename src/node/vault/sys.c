@@ -9,8 +9,8 @@
 
 enum { RANDOM_BYTES_MAX = 128 << 10 };
 
-/* Starts a status response. constants lists, in the format of vault_fields_with_defaults, the
- * fields that always have their default value. */
+/* Starts a status response. The argument `constants` names the fields that always have their
+ * default value, in the format of vault_fields_with_defaults. */
 static json_t *respond_server_status(struct vault_work *w, const struct secret_answer *s,
                                      const char *constants)
 {
@@ -102,8 +102,8 @@ bool vault_on_seal(struct vault_work *w)
     return (op != VAULT_ROTATE || vault_ensure_root_key(w)) && vault_dispatch_to_secret_store(w, a);
 }
 
-/* Responds to a seal operation. Initialization returns no root token, because root is a user who
- * logs in. */
+/* Responds to a seal operation. Unlike in Vault, initialization returns no root token: in confman,
+ * root is a user and gets a token by logging in. */
 bool vault_write_seal_status(struct vault_work *w, const struct secret_answer *a)
 {
     w->request.wrap_ttl_s = 0;

@@ -1,8 +1,8 @@
 /* token_counts: counts the Vault tokens of each owner, so that no owner can fill the token table.
  *
- * An owner is a user, or else an alias of an auth method. Tokens that record neither, such as
- * wrapping tokens, share one owner. Each member keeps its own counts. It builds them page by page
- * once the table is large, and then updates them as the store changes. */
+ * A token's owner is its user or, if it has none, its alias in an auth method. Tokens that have
+ * neither, such as wrapping tokens, count as one owner. Each member keeps its own counts. It builds
+ * them page by page once the table is large, and then updates them as the store changes. */
 #pragma once
 #include "base/map.h"
 #include "core/bearer/bearer.h"
@@ -10,8 +10,9 @@
 
 struct token_counts {
     enum { TOKEN_COUNTS_IDLE, TOKEN_COUNTS_PARTIAL, TOKEN_COUNTS_COMPLETE } state;
-    struct map by_owner; /* From the hash of an owner to its count, cast to a pointer. */
-    struct buf next;     /* While the counts are partial, they cover the keys before this one. */
+    /* Maps the hash of a token owner to its number of tokens. The number is cast to a pointer. */
+    struct map by_owner;
+    struct buf next; /* While the counts are partial, they cover the keys before this one. */
     uint64_t seed;
 };
 
@@ -28,7 +29,7 @@ bool token_counts_scan_page(struct token_counts *c, const struct kv *kv, size_t 
 void token_counts_apply_changes(struct token_counts *c, const struct kv_change *changes,
                                 size_t count);
 
-/* True if the token's owner has fewer tokens than the table has free slots. One owner can thus use
- * at most half of the table, and the next at most half of the rest. */
+/* True if the token's owner has fewer tokens than the token table has free slots. One owner can
+ * thus fill at most half of the table, and a second owner at most half of what remains. */
 bool token_owner_is_under_quota(const struct token_counts *c, const struct bearer_token *t,
                                 int64_t free_slots);

@@ -53,8 +53,8 @@ static void change(struct table *t, int number, const struct bearer_token *token
     buf_close(&value);
 }
 
-/* Creates tokens until one is refused, and returns their number. The keys are out of order, so that
- * some lie before the page that is being counted and some behind it. */
+/* Creates tokens until one is refused, and returns their number. The keys are created out of order,
+ * so that they fall both before and after the position that the counting scan has reached. */
 static int fill(struct table *t, struct bearer_token token)
 {
     int before = t->stored;
