@@ -77,8 +77,9 @@ static size_t skip_name(struct span s)
     return 0;
 }
 
-/* A malformed subnet option gets FORMERR (RFC 7871 7.2.1). A source prefix of 0, in any family,
- * means that the client wants no subnet to be used (7.1.2). */
+/* True if the client subnet option is well-formed; otherwise the response is FORMERR (RFC 7871
+ * 7.2.1). A source prefix of 0 is accepted with any address family. It means that the client wants
+ * no subnet to be used (7.1.2). */
 static bool subnet_is_good(struct span s)
 {
     if (s.len < SUBNET_BYTES)
@@ -182,7 +183,8 @@ bool dns_parse_query(struct span message, struct dns_question *out)
     return true;
 }
 
-/* Length bytes are below 64, so converting the whole name to lower case leaves them unchanged. */
+/* Converts a name to lower case and records the offset of each label. Converting every byte is
+ * safe, because length bytes are below 64 and so are never letters. */
 void dns_split_name(struct span name, struct dns_name *out)
 {
     CHECK(name.len > 0 && name.len <= DNS_NAME_MAX);
@@ -496,7 +498,8 @@ static bool records_are_good(struct span m)
                 return false;
             if (r.type == DNS_CNAME && !expand_name(span_of(m.data, r.end), r.data_at, name))
                 return false;
-            /* The first byte of an OPT record's TTL extends the response code. */
+            /* Reject a misplaced OPT record, or one with an extended response code, which is stored
+             * in the first byte of its TTL. */
             if (r.type == DNS_OPT && (s != DNS_ADDITIONALS || r.ttl_s >> 24))
                 return false;
         }
@@ -534,8 +537,9 @@ enum dns_reply dns_check_reply(struct span query, struct span reply)
     return DNS_REPLY_GOOD;
 }
 
-/* Every record keeps its offset, so compression pointers stay valid in records of any type. Copying
- * stops at the recursor's OPT record, because skipping it would shift the records after it. */
+/* Copies the records of a recursor's reply into our response. Each record keeps its offset, so that
+ * compression pointers stay valid. Copying stops at the recursor's OPT record, because skipping it
+ * would shift the records after it. */
 enum dns_code dns_copy_reply(struct dns_answer *a, struct span reply)
 {
     struct record r = { .end = question_end(reply) };

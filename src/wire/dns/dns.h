@@ -54,18 +54,21 @@ struct dns_question {
     enum dns_code code; /* if not DNS_OK, respond with just this code */
     uint16_t id, flags; /* flags as received */
     uint16_t type, class;
-    struct span name;   /* in wire format as received; empty if unreadable */
-    bool edns, dnssec;  /* dnssec is the DO bit; we never send signatures */
-    size_t offered;     /* maximum UDP response size that the client accepts */
-    bool recursive;     /* the RD bit is set, and the query is not from dns_write_query */
+    struct span name;  /* in wire format as received; empty if unreadable */
+    bool edns, dnssec; /* dnssec is the DO bit; we never send signatures */
+    size_t offered;    /* maximum UDP response size that the client accepts */
+    /* Recursion is desired (RD bit); false for a query that confman itself forwarded, to prevent
+     * loops. */
+    bool recursive;
     struct span subnet; /* the validated client subnet option, echoed in the response */
 };
 
 /* Parses a query; *out points into the message. Returns false if it must be dropped unanswered. */
 bool dns_parse_query(struct span message, struct dns_question *out);
 
-/* Returns the client subnet's address, with IPv4 mapped to ::ffff:a.b.c.d, and the number of prefix
- * bits that this mapping adds. Returns false if the subnet is absent or has length 0. */
+/* Gets the address in the query's client subnet option. An IPv4 address is mapped to
+ * ::ffff:a.b.c.d, and the number of prefix bits that this adds is returned too. Returns false if
+ * there is no such option, or its prefix length is 0. */
 bool dns_get_client_subnet(const struct dns_question *q, uint8_t address[16],
                            unsigned *mapped_prefix_bits);
 
@@ -129,12 +132,14 @@ void dns_begin_section(struct dns_answer *a, enum dns_section section);
  * data, or 0 if it does not fit and nothing was written. */
 size_t dns_put_record(struct dns_answer *a, struct dns_ref owner, enum dns_type type,
                       struct span data);
+/* Appends an NS, CNAME or PTR record. */
 size_t dns_put_name_record(struct dns_answer *a, struct dns_ref owner, enum dns_type type,
-                           struct dns_ref name); /* For NS, CNAME and PTR records. */
+                           struct dns_ref name);
 struct dns_srv {
     uint16_t priority, weight, port;
 };
-/* target includes the root, and is not compressed (RFC 2782). */
+/* Appends an SRV record. `target` must end with the root label, and is written uncompressed (RFC
+ * 2782). */
 size_t dns_put_srv(struct dns_answer *a, struct dns_ref owner, struct dns_srv srv,
                    struct span target);
 enum { DNS_SRV_TARGET = 6 }; /* offset of the target in an SRV record's data */

@@ -29,7 +29,7 @@ static bool is_fragile(struct span number)
 {
     if (memchr(number.data, 'e', number.len) || memchr(number.data, 'E', number.len))
         return true;
-    /* Numbers with an exponent were excluded above, because a huge one would overflow
+    /* The number has no exponent here. That matters, because a huge exponent would overflow
      * jdoc_decimal. */
     struct jdoc_decimal d = jdoc_decimal(number);
     if (memchr(number.data, '.', number.len))
@@ -377,8 +377,9 @@ static enum err unwrap_configmap(struct docfile_reader *r)
         out->why = write_entries(r, true, &json);
     buf_u8(&json, '}');
     struct span text = arena_take(r->arena, &json);
-    /* Drop the warnings about numbers from parsing the whole file. A ConfigMap's data has only
-     * strings, so they concern its metadata, which is not imported. */
+    /* Drop the warnings about numbers that were collected while parsing the whole file. They can
+     * only concern the ConfigMap's metadata, which is not imported, because its data has only
+     * strings. */
     out->n_warnings = out->n_respelled = 0;
     return out->why ? ERR_BODY_NOT_JSON : parse(r, text, false);
 }
@@ -429,7 +430,8 @@ static void escape_references(struct jdoc *v, struct arena *arena)
     v->text = arena_take(arena, &b);
 }
 
-/* Sets r->text, which may point into `room`. */
+/* Converts the file to normalized UTF-8 and stores it in r->text. The result may point into the
+ * buffer `room`. */
 static enum err decode(struct docfile_reader *r, struct span file, struct buf *room)
 {
     const char *why;

@@ -45,19 +45,20 @@ struct docfile {
     size_t n_respelled; /* how many numbers are written differently after conversion */
 };
 
-/* The result is in the arena, and does not point into the file. Errors: ERR_BODY_NOT_JSON,
- * ERR_BODY_TOO_LARGE. */
+/* Parses a configuration file into *out. The result is in the arena, and does not point into
+ * `file`. Fails with ERR_BODY_NOT_JSON or ERR_BODY_TOO_LARGE. */
 enum err docfile_read(struct span file, struct docfile_options options, struct arena *arena,
                       struct docfile *out) MUST_CHECK;
 
-/* Reads a file as JSON, and returns true if it has comments. *json is then a copy in the arena with
- * the comments replaced by spaces. *why is NULL if the copy is valid JSON, and otherwise the
- * error. */
+/* Strips comments from a JSON file. Returns true if it has any; *json is then a copy in the arena,
+ * with the comments replaced by spaces. *why receives the syntax error of that copy, or NULL if it
+ * is valid JSON. */
 bool docfile_remove_comments(struct span file, struct arena *arena, struct span *json,
                              const char **why);
 
 const char *docfile_format_name(enum docfile_format format);
-/* Both return false if they recognize no format. */
+/* These two functions find a format by its name, or by a file's path. They return false if none
+ * matches. */
 bool docfile_format_parse(struct span name, enum docfile_format *out);
 bool docfile_format_of_path(const char *path, enum docfile_format *out);
 /* Chooses between JSON and YAML by the first character of the text. */

@@ -1,4 +1,5 @@
-/* Reads any text in every format. The result is a tree or an error message, and nothing leaks. */
+/* Fuzzes the readers of all file formats. Each must return a tree or an error message, without
+ * leaking memory. */
 #include <stdlib.h>
 #include "wire/docfile/docfile.h"
 

@@ -20,19 +20,20 @@ enum docfile_kind { NODE_OBJECT, NODE_ARRAY, NODE_STRING, NODE_JSON };
 
 /* A value in the file's tree. Unlike with struct jdoc, children can be added at any time. */
 struct docfile_node {
-    struct tree_node link; /* in the parent's `names` */
+    struct tree_node link; /* node in the parent's `names` tree */
     struct span name, text;
     struct tree names;
     struct docfile_node *first, *last, *next;
     uint8_t kind, depth;
-    uint8_t origin; /* for the reader's own use */
+    uint8_t origin; /* how the node was defined; only the TOML parser uses it (enum origin) */
 };
 
 /* Records the first error, at a position in r->text. Returns false. */
 __attribute__((format(printf, 3, 4))) bool docfile_fail(struct docfile_reader *r, const uint8_t *at,
                                                         const char *format, ...);
-/* Returns true if the number must be stored as a string. Otherwise adds a warning if converting it
- * changes how it is written. */
+/* Returns true if the number must be stored as a string. Otherwise returns false, and adds a
+ * warning if the number's JSON form `json` loses the spelling that it has in the file
+ * (`written`). */
 bool docfile_should_stringify_number(struct docfile_reader *r, const uint8_t *at,
                                      struct span written, struct span json);
 
@@ -47,7 +48,7 @@ void docfile_set_value(struct docfile_reader *r, struct docfile_node *node, enum
 /* True if the raw, undecoded file has an XML declaration with the encoding ISO 8859-1. */
 bool docfile_xml_declares_latin1(struct span file);
 
-/* Each reads r->text into root, or fails and returns false. */
+/* Each of these functions parses r->text into the tree `root`, and returns false on error. */
 bool docfile_read_toml(struct docfile_reader *r, struct docfile_node *root);
 bool docfile_read_xml(struct docfile_reader *r, struct docfile_node *root);
 bool docfile_read_ini(struct docfile_reader *r, struct docfile_node *root);

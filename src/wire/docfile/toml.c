@@ -1,5 +1,6 @@
-/* Reads TOML 1.0.0 (toml.io/en/v1.0.0). JSON has no dates and times, so they become strings as they
- * are written. Infinity and NaN are refused. The text contains no zero byte. */
+/* Reads TOML 1.0.0 (toml.io/en/v1.0.0). Dates and times become strings with their original text,
+ * because JSON has no such types. Infinity and NaN are refused. The parser assumes that the input
+ * contains no NUL byte. */
 #include "base/text.h"
 #include "wire/docfile/docfile_int.h"
 
@@ -54,7 +55,8 @@ static bool is_digit(uint8_t c)
     return c >= '0' && c <= '9';
 }
 
-/* Returns the letters, digits and `others` at the start of s. */
+/* Returns the longest prefix of `s` that consists of letters, digits and the characters in
+ * `others`. */
 static struct span word_at(struct span s, const char *others)
 {
     size_t n = 0;
@@ -87,7 +89,7 @@ static void skip_lines(struct toml *t)
 
 /* ---- strings ---- */
 
-/* Reads what follows a backslash. */
+/* Reads the escape sequence that follows a backslash in a string. */
 static bool read_escape(struct toml *t, bool multiline)
 {
     static const char names[] = "btnfr\"\\", values[] = "\b\t\n\f\r\"\\";

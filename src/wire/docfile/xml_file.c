@@ -45,7 +45,8 @@ static bool drop_indentation(struct xml_file *f)
     return true;
 }
 
-/* Returns NULL after an error. */
+/* Adds a node for an XML element under the currently open element. Adjacent elements with the same
+ * name become an array. Returns NULL on error. */
 static struct docfile_node *add_element(struct xml_file *f, struct span name)
 {
     struct docfile_node *parent = f->open[f->depth], *node = docfile_find_child(parent, name);
@@ -79,7 +80,8 @@ static void add_text(struct xml_file *f, struct docfile_node *element, struct sp
         XML_StopParser(f->parser, XML_FALSE);
 }
 
-/* expat may call a handler once more after it was stopped. */
+/* Handles a start tag. It first checks for an earlier error, because expat may call a handler once
+ * more after XML_StopParser. */
 static void XMLCALL on_start(void *context, const XML_Char *name, const XML_Char **attributes)
 {
     struct xml_file *f = context;

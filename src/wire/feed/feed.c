@@ -52,7 +52,8 @@ static uint8_t *put_sized(uint8_t *at, struct span s)
     return at + s.len;
 }
 
-/* This runs once per config write and sink, so it reserves buffer space only once. */
+/* Appends one change to a page. It reserves the buffer space in one step for speed, because it runs
+ * for every config write and every sink. */
 void feed_write_change(const struct feed_change *c, struct buf *out)
 {
     uint8_t *at = buf_room(out, CHANGE_FRAME_MAX + c->environment.len + c->key.len + c->value.len +

@@ -7,8 +7,9 @@ struct reader {
     struct span text;
     size_t at;
     const char *why;
-    json_t *places;        /* may be NULL */
-    struct arena *arena;   /* NULL if strings have JSON's syntax */
+    json_t *places; /* receives the source offsets of names and objects; may be NULL */
+    /* If not NULL, enables HCL's own string syntax; otherwise strings must follow JSON's. */
+    struct arena *arena;
     size_t unclosed_until; /* End offset of a line that is known to have an unclosed "${". */
 };
 
@@ -103,7 +104,8 @@ static json_t *read_bare_value(struct reader *r)
 
 #define BAD_STRING "a string is not closed, is not UTF-8, or has a bad escape"
 
-/* Appends a byte of a JSON string at out[n], unless out is NULL. Returns the new length. */
+/* Writes one byte at out[n], JSON-escaped if `escapes` is set. Returns the new length. If `out` is
+ * NULL, only computes the length. */
 static size_t put_byte(char *out, size_t n, unsigned byte, bool escapes)
 {
     char text[8] = { (char)byte };
@@ -131,7 +133,9 @@ static size_t measure_interpolation(struct reader *r)
     return 0;
 }
 
-/* Decodes an escape that JSON lacks, and sets *len. Returns its length in the text, or 0. */
+/* Decodes an HCL escape that JSON does not have (\a, \v, \x, \U or octal) into `bytes`, and sets
+ * *len to their number. Returns the length of the escape in `s`, or 0 if `s` does not start with
+ * one. */
 static size_t decode_escape(struct span s, uint8_t bytes[4], size_t *len)
 {
     if (s.len < 2 || s.data[0] != '\\')
@@ -158,8 +162,9 @@ static size_t decode_escape(struct span s, uint8_t bytes[4], size_t *len)
     return *len ? end : 0;
 }
 
-/* Reads a string and writes it in JSON's syntax, unless out is NULL. Returns the length. As in HCL,
- * the text of an interpolation is kept as it is. */
+/* Converts the HCL string at the current position to a JSON string in `out`, and returns its
+ * length. If `out` is NULL, only computes the length. As in HCL, the text inside "${...}" is kept
+ * as it is. */
 static size_t convert_string(struct reader *r, char *out)
 {
     size_t n = put_byte(out, 0, r->text.data[r->at++], false);
@@ -214,7 +219,7 @@ static struct span remove_indent(struct span lines, struct span indent, struct a
     return span_of(out, n);
 }
 
-/* HCL reads CR LF as LF. */
+/* Returns a copy of `lines` with each CR LF replaced by LF, as HCL requires. */
 static struct span convert_line_ends(struct span lines, struct arena *arena)
 {
     uint8_t *out = arena_alloc(arena, lines.len + 1);

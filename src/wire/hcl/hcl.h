@@ -21,6 +21,7 @@ json_t *hcl_parse_to_json(struct span text, char *why);
  * of every release must interpret them identically. */
 json_t *hcl_parse_with_source_offsets(struct span text, json_t *places, struct arena *arena,
                                       char *why);
-/* Returns a text offset on the line that holds the object's field `name`, or its opening brace if
- * name is "". The offset excludes any byte order mark, and is 0 if it is unknown. */
+/* Returns an offset into the source text, somewhere on the line that defines the object's field
+ * `name`. If `name` is "", uses the line of the object's opening brace. The offset does not count a
+ * byte order mark, and is 0 if it is unknown. */
 size_t hcl_find_source_offset(const json_t *places, const json_t *object, const char *name);

@@ -1,5 +1,5 @@
-/* Fuzzes the reader of responses, with the bytes arriving in two parts. A complete response can be
- * passed on to a client. */
+/* Fuzzes the HTTP/1 response parser, with the bytes arriving in two parts. Each complete response
+ * is also encoded again, as when it is relayed to a client. */
 #include "base/check.h"
 #include "wire/http1/http1.h"
 #include "wire/http1/response.h"

@@ -27,8 +27,8 @@ static size_t skip_digits(struct span s, size_t i)
     return i;
 }
 
-/* Checks the grammar of RFC 8259 6. Invalid numbers are left unmarked, so that jansson rejects
- * them. */
+/* True if `s` is a valid JSON number (RFC 8259, section 6). Invalid numbers must not be turned into
+ * marked strings, or jansson would accept them. */
 static bool is_number(struct span s)
 {
     if (!s.len)
@@ -49,7 +49,8 @@ static bool is_number(struct span s)
     return good && i == s.len;
 }
 
-/* True if the token needs no marker: jansson prints it unchanged, or it is not a valid number. */
+/* True if the number needs no marker to preserve its exact text. That is the case if jansson would
+ * print it unchanged, or if it is not a valid JSON number. */
 static bool is_plain(struct span number)
 {
     size_t negative = number.data[0] == '-';

@@ -78,7 +78,7 @@ static const json_t *find_claim(const json_t *claims, struct span name)
     return v;
 }
 
-/* True if a rule's value equals the text once its commas are unescaped. */
+/* True if `text` equals a rule's `value`, in which "\," stands for a comma. */
 static bool is_value(struct span text, struct span value)
 {
     size_t at = 0;
@@ -132,7 +132,8 @@ static bool parse_audiences(const json_t *v, struct arena *arena, struct oidc_cl
     return true;
 }
 
-/* The token's claims take precedence over those from the userinfo endpoint. */
+/* The two sources of claims: the OIDC token, and the response of the userinfo endpoint. The token
+ * takes precedence. */
 struct sources {
     const json_t *token, *info;
 };
@@ -144,7 +145,8 @@ static const json_t *find_in_sources(const struct sources *s, struct span name, 
     return v || !s->info ? v : find_claim(s->info, name);
 }
 
-/* Some issuers encode a boolean claim as a string or a number. */
+/* True if the claim is true, 1, "true" or "1". Some issuers encode booleans as strings or
+ * numbers. */
 static bool is_true(const json_t *v)
 {
     struct span text = jsonr_string_to_span(v);
@@ -203,7 +205,8 @@ enum err oidc_parse_claims(struct span json, struct span info, struct span user_
     struct sources s = { v, same ? more : NULL };
     extract_user(&s, user_claim, arena, out);
     match_rules(&s, rules, n_rules, arena, out);
-    const json_t *events = json_object_get(v, "events"); /* RFC 8417 */
+    /* Marks a security event token (RFC 8417). */
+    const json_t *events = json_object_get(v, "events");
     out->event = events != NULL;
     out->logout = json_is_object(json_object_get(events, LOGOUT_EVENT));
     bool ok = parse_time(v, "exp", &out->expires_s) && parse_time(v, "nbf", &out->not_before_s) &&

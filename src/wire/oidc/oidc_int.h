@@ -12,7 +12,8 @@ struct span oidc_copy_string_field(const json_t *object, const char *name, struc
  * *front. Returns false if the byte does not occur. */
 bool oidc_split_at_byte(struct span *rest, uint8_t separator, bool last, struct span *front);
 
-static inline int oidc_clamp_length(struct span text, size_t max) /* for printf's %.*s */
+/* The text's length, at most `max`, as the int that %.*s needs. */
+static inline int oidc_clamp_length(struct span text, size_t max)
 {
     return (int)(text.len < max ? text.len : max);
 }

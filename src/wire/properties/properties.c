@@ -99,7 +99,8 @@ enum properties_result properties_parse_next(struct span *text, struct buf *name
     return parse_until(text, "\r\n", value) ? PROPERTIES_PAIR : PROPERTIES_BAD_ESCAPE;
 }
 
-/* Escapes all non-ASCII characters, because some readers assume Latin-1 and others UTF-8. */
+/* Appends a property's name or value with escapes. All non-ASCII characters are escaped, because
+ * some parsers assume Latin-1 and others UTF-8. */
 static void write_escaped(struct buf *out, struct span text, bool is_name)
 {
     for (size_t at = 0, len; at < text.len; at += len) {

@@ -2,10 +2,10 @@
 #pragma once
 #include "base/buf.h"
 
-/* properties_parse_next consumes the next property from *text and overwrites name and value. It
- * returns PROPERTIES_BAD_ESCAPE for a \u without four hexadecimal digits, or for an unpaired
- * surrogate; *text then starts at that escape. */
 enum properties_result { PROPERTIES_PAIR, PROPERTIES_END, PROPERTIES_BAD_ESCAPE };
+/* Consumes the next property from *text and overwrites name and value. It returns
+ * PROPERTIES_BAD_ESCAPE for a \u without four hexadecimal digits, or for an unpaired surrogate;
+ * *text then starts at that escape. */
 enum properties_result properties_parse_next(struct span *text, struct buf *name,
                                              struct buf *value);
 /* Consumes the comments and white space before the next property. */

@@ -1,4 +1,5 @@
-/* Fuzzes the parser: each property must consume input, and be no longer than what it consumed. */
+/* Fuzzes the .properties parser. Each parsed property must advance the input, and must be no longer
+ * than the text that it was parsed from. */
 #include "base/check.h"
 #include "wire/properties/properties.h"
 

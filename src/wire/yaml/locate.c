@@ -8,7 +8,8 @@ struct cursor {
     yaml_event_t event;
 };
 
-/* Returns false at a syntax error and at the end of the text. */
+/* Moves the cursor to the next YAML event. Returns false on a syntax error or at the end of the
+ * text. */
 static bool advance(struct cursor *c)
 {
     yaml_event_delete(&c->event);
@@ -47,7 +48,8 @@ static bool is_key(const struct cursor *c, struct span token)
     return at == c->event.data.scalar.length;
 }
 
-/* Moves from the start of a collection to the value of the child that the token names. */
+/* Moves the cursor from the start of a mapping or sequence to the value of one child. `token` is
+ * the child's key, or its index in a sequence. */
 static bool descend(struct cursor *c, struct span token, yaml_mark_t *found)
 {
     bool mapping = c->event.type == YAML_MAPPING_START_EVENT;

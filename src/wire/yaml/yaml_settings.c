@@ -1,6 +1,6 @@
-/* Reads a settings file as a tree of untyped scalars with line numbers. The scalars are collected
- * in a table. Each document is converted to JSON in which table indexes replace the keys and
- * values. */
+/* Reads a settings file as a tree of untyped scalars with line numbers. Each scalar is stored in a
+ * table. The document's structure is converted to JSON, in which every key and value is replaced by
+ * its index in that table. */
 #include <stdio.h>
 #include "base/check.h"
 #include "base/format.h"
