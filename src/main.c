@@ -65,7 +65,7 @@ int main(int argc, char **argv)
         return node_run(argc - 2, argv + 2);
     if (argc > 1 && strcmp(argv[1], "__check-settings") == 0) /* for init and join */
         return node_check_settings(argc - 2, argv + 2);
-    if (cli_is_offline_verb(argc - 1, argv + 1) && !wants_help(argc, argv))
+    if (cli_is_offline_subcommand(argc - 1, argv + 1) && !wants_help(argc, argv))
         return run_offline(argc - 1, argv + 1);
     if (argc > 2 && strcmp(argv[1], "docs") == 0)
         return docs(argv[2]);

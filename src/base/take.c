@@ -2,7 +2,7 @@
 #include "base/take.h"
 #include "base/check.h"
 
-uint8_t decoder_read_byte(struct take *f, uint8_t max)
+uint8_t decoder_read_byte(struct decoder *f, uint8_t max)
 {
     uint8_t v = 0;
     if (f->bad || !span_u8(&f->rest, &v) || v > max)
@@ -10,7 +10,7 @@ uint8_t decoder_read_byte(struct take *f, uint8_t max)
     return f->bad ? 0 : v;
 }
 
-uint64_t decoder_read_u64(struct take *f)
+uint64_t decoder_read_u64(struct decoder *f)
 {
     uint64_t v = 0;
     if (f->bad || !span_u64(&f->rest, &v))
@@ -19,7 +19,7 @@ uint64_t decoder_read_u64(struct take *f)
 }
 
 /* Rejects varints with padding, so that each value has exactly one encoding. */
-uint64_t decoder_read_varint(struct take *f)
+uint64_t decoder_read_varint(struct decoder *f)
 {
     uint64_t v = 0;
     const uint8_t *start = f->rest.data;
@@ -28,7 +28,7 @@ uint64_t decoder_read_varint(struct take *f)
     return f->bad ? 0 : v;
 }
 
-struct span decoder_read_bytes(struct take *f, size_t max)
+struct span decoder_read_bytes(struct decoder *f, size_t max)
 {
     struct span s = SPAN_NONE;
     uint64_t len = decoder_read_varint(f);
@@ -37,7 +37,7 @@ struct span decoder_read_bytes(struct take *f, size_t max)
     return s;
 }
 
-size_t decoder_read_count(struct take *f, size_t max, size_t bytes_each)
+size_t decoder_read_item_count(struct decoder *f, size_t max, size_t bytes_each)
 {
     uint64_t n = decoder_read_varint(f);
     if (n > max || n > f->rest.len / bytes_each)
@@ -45,7 +45,7 @@ size_t decoder_read_count(struct take *f, size_t max, size_t bytes_each)
     return f->bad ? 0 : (size_t)n;
 }
 
-bool decoder_is_complete(const struct take *f)
+bool decoder_consumed_all_input(const struct decoder *f)
 {
     return !f->bad && !f->rest.len;
 }

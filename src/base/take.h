@@ -7,23 +7,24 @@
 #include "base/buf.h"
 #include "base/span.h"
 
-struct take {
+struct decoder {
     struct span rest;
     struct arena *arena; /* for decoders that allocate; may be NULL */
     bool bad;
 };
 
-uint8_t decoder_read_byte(struct take *f, uint8_t max);
+uint8_t decoder_read_byte(struct decoder *f, uint8_t max);
 /* Reads a fixed-width 64-bit integer, as buf_u64 writes it. */
-uint64_t decoder_read_u64(struct take *f);
+uint64_t decoder_read_u64(struct decoder *f);
 /* Reads a varint, which must be in its shortest form. */
-uint64_t decoder_read_varint(struct take *f);
+uint64_t decoder_read_varint(struct decoder *f);
 /* Reads a length-prefixed byte string of at most max bytes. */
-struct span decoder_read_bytes(struct take *f, size_t max);
+struct span decoder_read_bytes(struct decoder *f, size_t max);
 /* Reads an item count. Fails if it exceeds max, or if the remaining input cannot hold that many
  * items of at least bytes_each bytes. */
-size_t decoder_read_count(struct take *f, size_t max, size_t bytes_each);
-bool decoder_is_complete(const struct take *f); /* True if all input was consumed without error. */
+size_t decoder_read_item_count(struct decoder *f, size_t max, size_t bytes_each);
+bool decoder_consumed_all_input(
+    const struct decoder *f); /* True if all input was consumed without error. */
 
 /* Writes a length-prefixed byte string, and asserts that it has at most max bytes. */
 void buf_put_length_prefixed(struct buf *out, struct span s, size_t max);

@@ -41,7 +41,7 @@ json_t *batch_request(const struct options *o, const char *method, long long id,
     return a;
 }
 
-int batch_wait(const struct options *o, json_t **a)
+int cli_poll_batch_until_finished(const struct options *o, json_t **a)
 {
     const struct timespec pause = { .tv_nsec = POLL_MS * 1000000L };
     long long id = jsonr_get_integer(*a, "id");
@@ -76,10 +76,12 @@ int cli_send_bulk_write(const struct options *o, struct buf *path, struct span b
     patient.patient = true;
     path_query(path, "wait", waits || body.len > SMALL_BYTES ? "false" : NULL);
     int status = door_write(&patient, path, body, false, out);
-    return status == EXIT_DONE && json_object_get(*out, "state") ? batch_wait(o, out) : status;
+    return status == EXIT_DONE && json_object_get(*out, "state")
+               ? cli_poll_batch_until_finished(o, out)
+               : status;
 }
 
-void batch_print_result(const struct options *o, const json_t *a)
+void cli_print_batch_result(const struct options *o, const json_t *a)
 {
     if (o->json) {
         door_print(a, false);
@@ -100,7 +102,7 @@ int cli_run_bulk_write(const struct options *o, struct buf *path, struct span bo
                                          strcmp(o->of->name, "batch") == 0,
                                      &a);
     if (status == EXIT_DONE && a)
-        batch_print_result(o, a);
+        cli_print_batch_result(o, a);
     json_decref(a);
     return status;
 }

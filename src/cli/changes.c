@@ -153,7 +153,7 @@ void cli_print_change_impact(FILE *to, const json_t *answer)
     }
 }
 
-void cli_print_impact_if_nontrivial(FILE *to, const json_t *answer)
+void cli_print_change_impact_if_nontrivial(FILE *to, const json_t *answer)
 {
     const json_t *all = json_object_get(answer, "reaches"), *first = json_array_get(all, 0);
     if (json_array_size(all) > 1 || json_array_size(json_object_get(first, "guards")) ||
@@ -179,7 +179,7 @@ void print_changes(const json_t *answer)
         printf("(and %lld more)\n", all - (long long)n);
     else if (jsonr_get_bool(answer, "truncated"))
         puts("(more changes are not shown)");
-    cli_print_impact_if_nontrivial(stdout, answer);
+    cli_print_change_impact_if_nontrivial(stdout, answer);
 }
 
 /* ---- mistyped environment names ---- */

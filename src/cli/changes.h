@@ -9,7 +9,7 @@ void print_changes(const json_t *answer); /* prints the response's items as text
 void cli_print_change_impact(FILE *to, const json_t *answer);
 /* Like cli_print_change_impact, but prints nothing if the change affects only one environment, with
  * no guards or dependent configs. */
-void cli_print_impact_if_nontrivial(FILE *to, const json_t *answer);
+void cli_print_change_impact_if_nontrivial(FILE *to, const json_t *answer);
 /* Sends a write that may take more than one transaction, and prints its progress and result. */
 int cli_run_bulk_write(const struct options *o, struct buf *path, struct span body);
 /* Like cli_run_bulk_write, but does not print the result. Set `waits` if the request may take long
@@ -22,8 +22,8 @@ json_t *batch_request(const struct options *o, const char *method, long long id,
                       int *status);
 /* Polls a batch until it is done or stopped. *a holds the batch's state, and is replaced at each
  * poll. */
-int batch_wait(const struct options *o, json_t **a);
-void batch_print_result(const struct options *o, const json_t *a);
+int cli_poll_batch_until_finished(const struct options *o, json_t **a);
+void cli_print_batch_result(const struct options *o, const json_t *a);
 
 /* Catches a mistyped --environment before a write creates it. If the name is new but resembles an
  * existing one, asks for confirmation on a terminal, and otherwise prints a warning. Returns

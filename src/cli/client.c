@@ -309,14 +309,14 @@ struct client *client_open(const struct options *o)
         connected = open_one(c, o, one, why);
         if (!connected && (!*rest || (!cli_errors_are_muted() && endpoint_is_first_failure(one)))) {
             cli_error(EXIT_UNREACHABLE, "%s: cannot connect: %s%s", one,
-                      endpoint_strip_from_error(why, one),
+                      strip_endpoint_from_error_message(why, one),
                       *rest ? "; trying the next endpoint" : "");
             reported = true;
         }
     }
     if (connected && reported && connection_is_pinned_to_member(o))
         cli_error(EXIT_DONE, "warning: this command applies to the member at %s instead", one);
-    if (!connected && !connection_print_other_members(o, why))
+    if (!connected && !connection_suggest_other_members(o, why))
         print_hint(c, why);
     if (connected) {
         c->untried = rest;
@@ -828,7 +828,7 @@ int client_call(struct client *c, const char *path, const struct buf *request,
     bool got;
     enum err e = grpc_reader_next(&c->reader, &c->rest, MESSAGE_MAX, response, &got);
     if (e == ERR_OK && got && dry_run)
-        return dry_run_report_response(*response);
+        return dry_run_print_server_response(*response);
     return e == ERR_OK && got
                ? EXIT_DONE
                : cli_error(
@@ -950,7 +950,7 @@ int client_http(struct client *c, const char *method, const char *path, struct s
     if (c->http >= 300)
         return c->options->quiet ? EXIT_REFUSED
                                  : cli_print_http_error(c->options, c->http, c->request_id, answer);
-    return action == DRY_RUN_SEND ? EXIT_DONE : dry_run_report_response(*answer);
+    return action == DRY_RUN_SEND ? EXIT_DONE : dry_run_print_server_response(*answer);
 }
 
 bool client_write_is_uncertain(const struct client *c, int status)

@@ -101,15 +101,15 @@ int cli_print_http_error(const struct options *o, int http, const char *request_
 
 /* Prints an error and returns EXIT_REFUSED if the deletion would include secrets, encryption keys
  * or CAs. A range that lies entirely within their prefix counts as deliberate, and is allowed. */
-int reserved_keys_check_delete(const struct options *o, const struct pb_delete_range_request *m,
-                               struct arena *arena);
+int cli_refuse_delete_of_secret_keys(const struct options *o,
+                                     const struct pb_delete_range_request *m, struct arena *arena);
 
 /* Counts the keys in a range. The count is -1 if the caller lacks read permission. */
 int count_keys(const struct options *o, struct span key, struct span end, struct arena *arena,
                int64_t *count);
 /* Adds the number of keys in the range to the report of a dry run, if the user may read them. */
-int dry_run_add_key_count(const struct options *o, const struct pb_delete_range_request *m,
-                          struct arena *arena);
+int dry_run_add_key_count_to_report(const struct options *o,
+                                    const struct pb_delete_range_request *m, struct arena *arena);
 
 /* ---- region_keys.c: keys that regions share ---- */
 

@@ -46,12 +46,12 @@ static int read_credential_variables(struct options *o)
         default_to(&o->password_file, variable("CONFMAN_PASSWORD_FILE"));
     default_to(&o->cert, variable("CONFMAN_CERT"));
     default_to(&o->key, variable("CONFMAN_KEY"));
-    if (insecure && !word_is_listed("true false 1 0", insecure))
+    if (insecure && !space_separated_list_contains("true false 1 0", insecure))
         return cli_error(EXIT_USAGE,
                          "CONFMAN_INSECURE_SKIP_TLS_VERIFY must be true or false, not \"%s\"",
                          insecure);
     if (insecure && !o->insecure_given && !o->cacert) {
-        o->insecure_skip_verify = word_is_listed("true 1", insecure);
+        o->insecure_skip_verify = space_separated_list_contains("true 1", insecure);
         o->insecure_given = true;
     }
     default_to(&o->cacert, variable("CONFMAN_CACERT"));
@@ -214,7 +214,7 @@ static struct typed_credentials list_typed(const struct options *o)
 
 static bool is_command(const struct options *o, const char *names)
 {
-    return o->of && word_is_listed(names, o->of->name);
+    return o->of && space_separated_list_contains(names, o->of->name);
 }
 
 /* True if the context or `confman login` supplies the identity. */
@@ -449,7 +449,7 @@ struct member_list connection_list_members(const struct options *o, struct arena
 
 /* If a context's member is down, suggests its other members. That is better advice than to start a
  * new server. */
-bool connection_print_other_members(const struct options *o, const char *why)
+bool connection_suggest_other_members(const struct options *o, const char *why)
 {
     const char *members = o->context ? o->context->members : NULL;
     if (!members || !strstr(why, "Connection refused") ||

@@ -30,7 +30,7 @@ bool connection_forces_tls(const struct options *o);
 bool connection_trusts_endpoint(const struct options *o, const char *endpoint);
 /* After a connection has failed for the reason `why`, suggests the context's other members.
  * Returns false if it has printed nothing. */
-bool connection_print_other_members(const struct options *o, const char *why);
+bool connection_suggest_other_members(const struct options *o, const char *why);
 /* The same for a failure that the current context's CA might have prevented. */
 bool connection_print_unused_context(const struct options *o, const char *why);
 

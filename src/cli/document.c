@@ -10,7 +10,7 @@ static const char *shown_name(const char *path)
     return strcmp(path, "-") == 0 ? "standard input" : path;
 }
 
-void document_print_warnings(const char *path, const struct docfile *file)
+void cli_print_file_parse_warnings(const char *path, const struct docfile *file)
 {
     for (size_t i = 0; i < file->n_warnings; i++)
         cli_error(EXIT_DONE, "warning: %s: %s", shown_name(path), file->warnings[i]);
@@ -55,7 +55,7 @@ static int convert(const char *path, struct span text, struct buf *json)
                            "are text; use JSON, YAML or TOML",
                            path, docfile_format_name(options.format));
     } else if (docfile_read(text, options, &arena, &file) == ERR_OK) {
-        document_print_warnings(path, &file);
+        cli_print_file_parse_warnings(path, &file);
         jdoc_write(file.root, json);
     } else {
         status = cli_error(
@@ -66,7 +66,7 @@ static int convert(const char *path, struct span text, struct buf *json)
     return status;
 }
 
-int document_read(const char *path, struct buf *json)
+int cli_read_json_or_yaml_file(const char *path, struct buf *json)
 {
     struct buf text;
     buf_open(&text, json->alloc);

@@ -64,7 +64,7 @@ static int read_answer(const struct options *o, const char *method, struct buf *
     if (status == EXIT_DONE && flags & PRINT_ANSWER)
         printf("%.*s\n", SPAN_ARG(answer));
     else if (status == EXIT_DONE && answer.len && jsonr_read_lossless(answer, out, why) != ERR_OK)
-        status = cli_bad_response();
+        status = cli_report_malformed_response();
     else if (status == EXIT_REFUSED && o->quiet && jsonr_read_lossless(answer, out, why) != ERR_OK)
         *out = NULL;
     if (c && flags & REPORT_UNCERTAIN && client_write_is_uncertain(c, status))

@@ -71,7 +71,7 @@ enum dry_run_action dry_run_classify_http(const char *method, const char *path, 
     static const char *const honored[] = { "/v1/rollback",      "/v1/import",   "/v1/rollouts?",
                                            "/v1/environments/", "/v1/regions/", NULL };
     static const char *const with_field[] = { "/v1/vault/sys/import/", NULL };
-    if (!state.options || word_is_listed("GET HEAD LIST", method) ||
+    if (!state.options || space_separated_list_contains("GET HEAD LIST", method) ||
         span_starts(span_text(path), SPAN(DRY_RUN_PATH_PREFIX "/")))
         return DRY_RUN_SEND;
     bool asked = has_dry_run_parameter(path);
@@ -86,7 +86,8 @@ enum dry_run_action dry_run_classify_http(const char *method, const char *path, 
 enum dry_run_action dry_run_classify_grpc(const char *path, const struct span *request)
 {
     const char *method = strrchr(path, '/') + 1;
-    bool reads = word_is_listed("Authenticate Range Status MemberList LeaseTimeToLive", method);
+    bool reads = space_separated_list_contains(
+        "Authenticate Range Status MemberList LeaseTimeToLive", method);
     bool lists_alarms = strcmp(method, "Alarm") == 0 && request && request->len == 0;
     return !state.options || reads || lists_alarms ? DRY_RUN_SEND : DRY_RUN_PREFIX;
 }
@@ -220,7 +221,7 @@ int dry_run_report(const char *unchecked)
     return report(unchecked, NULL);
 }
 
-int dry_run_report_response(struct span json)
+int dry_run_print_server_response(struct span json)
 {
     char why[JSONR_WHY_MAX];
     json_t *response = NULL;
@@ -263,8 +264,8 @@ static bool destroys(const struct options *o)
 {
     const struct cli_verb *v = o->verb;
     for (int i = 0; v->destroys_with && i < VERB_OPTIONS_MAX && v->options[i]; i++)
-        if (word_is_listed(v->destroys_with, v->options[i]->name) && o->values[i].given.n &&
-            (v->options[i]->type != OPTION_FLAG || o->values[i].number))
+        if (space_separated_list_contains(v->destroys_with, v->options[i]->name) &&
+            o->values[i].given.n && (v->options[i]->type != OPTION_FLAG || o->values[i].number))
             return true;
     return v->effect == VERB_DESTROYS || (v->destroys_if && v->destroys_if(o));
 }

@@ -74,7 +74,8 @@ bool endpoints_are_local(const char *list)
     struct tcp_address a;
     while (endpoints_next(&list, one))
         if (tcp_parse(one, &a, NULL) == ERR_OK && a.port[0] && a.host[0] &&
-            strncmp(a.host, "127.", 4) != 0 && !word_is_listed("localhost ::1 0.0.0.0 ::", a.host))
+            strncmp(a.host, "127.", 4) != 0 &&
+            !space_separated_list_contains("localhost ::1 0.0.0.0 ::", a.host))
             return false;
     return true;
 }
@@ -122,13 +123,13 @@ bool endpoint_is_first_failure(const char *endpoint)
 {
     static char failed[4 * TCP_ADDRESS_MAX];
     size_t used = strlen(failed);
-    if (word_is_listed(failed, endpoint))
+    if (space_separated_list_contains(failed, endpoint))
         return false;
     snprintf(failed + used, sizeof(failed) - used, "%s ", endpoint);
     return true;
 }
 
-const char *endpoint_strip_from_error(const char *why, const char *endpoint)
+const char *strip_endpoint_from_error_message(const char *why, const char *endpoint)
 {
     const char *end = strstr(why, ": ");
     return end && memmem(endpoint, strlen(endpoint), why, (size_t)(end - why)) ? end + 2 : why;

@@ -24,7 +24,7 @@ bool endpoints_have_url_credentials(const char *list);
 
 /* Returns tcp_connect's error message `why` without the address at its start, if that address is
  * the same as `endpoint`. */
-const char *endpoint_strip_from_error(const char *why, const char *endpoint);
+const char *strip_endpoint_from_error_message(const char *why, const char *endpoint);
 /* True the first time that this endpoint fails. A command may connect several times, but reports
  * each failed endpoint only once. */
 bool endpoint_is_first_failure(const char *endpoint);

@@ -83,7 +83,7 @@ static struct selection select_verbs(const struct cli_command *c, const char *co
 {
     struct selection s = { .command = c->name };
     for (const struct cli_verb *v = c->verbs; v->usage; v++)
-        if (verb_starts_with(v, words, n))
+        if (verb_name_matches_leading_words(v, words, n))
             s.verbs[s.n++] = v;
     return s;
 }
@@ -143,8 +143,8 @@ static const struct selection globals = { { &cli_globals }, 1, "" };
 static void print_option(const struct cli_option *option, const char *text)
 {
     char left[LINE_BYTES], letter[8] = "";
-    if (option_letter(option->name))
-        snprintf(letter, sizeof(letter), "-%c, ", option_letter(option->name));
+    if (option_short_letter_for_name(option->name))
+        snprintf(letter, sizeof(letter), "-%c, ", option_short_letter_for_name(option->name));
     snprintf(left, sizeof(left), "%s--%s%s%s", letter, option->name, option->value ? " " : "",
              option->value ? option->value : "");
     print_row(left, text, COLUMN);
@@ -241,8 +241,8 @@ static void page_option(const struct cli_option *option, const char *text)
 {
     printf("- `--%s%s%s`", option->name, option->value ? " " : "",
            option->value ? option->value : "");
-    if (option_letter(option->name))
-        printf(", `-%c`", option_letter(option->name));
+    if (option_short_letter_for_name(option->name))
+        printf(", `-%c`", option_short_letter_for_name(option->name));
     printf(": ");
     page_text(text);
     putchar('\n');

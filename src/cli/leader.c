@@ -39,8 +39,8 @@ static void read_within(const struct options *o, const char *endpoint, int64_t t
     cli_mute_errors(hushed);
 }
 
-void readiness_fetch_page(const struct options *o, const char *endpoint,
-                          char page[READINESS_BYTES_MAX])
+void endpoint_fetch_readiness_page(const struct options *o, const char *endpoint,
+                                   char page[READINESS_BYTES_MAX])
 {
     read_within(o, endpoint, readiness_timeout_ms(o), page);
 }
@@ -63,7 +63,7 @@ static bool is_reported_by_named_endpoint(const struct options *o, struct span i
 {
     char one[TCP_ADDRESS_MAX], page[READINESS_BYTES_MAX];
     for (const char *rest = o->named_endpoint; endpoints_next(&rest, one);) {
-        readiness_fetch_page(o, one, page);
+        endpoint_fetch_readiness_page(o, one, page);
         if (span_equal(find_cluster_id(page), id))
             return true;
     }
@@ -119,7 +119,7 @@ static enum probe_result probe_member(const struct options *o, const char *endpo
         return PROBE_SILENT;
     if (start < passed.until_ms && strcmp(passed.endpoint, endpoint) == 0)
         return PROBE_PASSED;
-    readiness_fetch_page(o, endpoint, page);
+    endpoint_fetch_readiness_page(o, endpoint, page);
     if (readiness_reports_no_leader(page))
         return PROBE_NO_LEADER;
     if (is_not_ready(page))
@@ -175,7 +175,7 @@ bool endpoints_skip_unresponsive(const struct options *o, const char **list,
     if (!**list || probe_member(o, one) != PROBE_SILENT)
         return false;
     for (const char *rest = *list; !names_leader(page) && endpoints_next(&rest, next);) {
-        readiness_fetch_page(o, next, page);
+        endpoint_fetch_readiness_page(o, next, page);
         if (names_leader(page) || (page[0] && !after_other)) {
             memcpy(other, next, sizeof(next));
             after_other = rest;
@@ -195,7 +195,7 @@ bool endpoints_find_one_with_leader(const struct options *o, enum err reason, co
 {
     char page[READINESS_BYTES_MAX];
     for (const char *rest = *list; endpoints_next(&rest, one);) {
-        readiness_fetch_page(o, one, page);
+        endpoint_fetch_readiness_page(o, one, page);
         if (names_leader(page) && (reason == ERR_NO_LEADER || !is_not_ready(page))) {
             *list = rest;
             return true;

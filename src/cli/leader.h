@@ -13,8 +13,8 @@ enum { READINESS_BYTES_MAX = 512 };
 
 /* Reads the response body of /health/ready into `page`, without a login and with a short timeout.
  * `page` is empty if the server does not answer. */
-void readiness_fetch_page(const struct options *o, const char *endpoint,
-                          char page[READINESS_BYTES_MAX]);
+void endpoint_fetch_readiness_page(const struct options *o, const char *endpoint,
+                                   char page[READINESS_BYTES_MAX]);
 int readiness_timeout_ms(const struct options *o);
 bool readiness_reports_no_leader(const char *page);
 /* Checks that a failover address stored in the context still belongs to the context's cluster. If

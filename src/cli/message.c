@@ -37,7 +37,7 @@ static void print_line(const char *start, const char *line)
     }
 }
 
-void cli_print_detail(const char *format, ...)
+void cli_print_error_detail(const char *format, ...)
 {
     va_list args;
     char *line;
@@ -77,7 +77,7 @@ int cli_error(int status, const char *format, ...)
     return status;
 }
 
-int cli_bad_response(void)
+int cli_report_malformed_response(void)
 {
     return cli_error(EXIT_UNREACHABLE, "the server's response cannot be decoded; check that "
                                        "--endpoint names a confman server");

@@ -7,9 +7,9 @@ enum { EXIT_DONE = 0, EXIT_REFUSED = 1, EXIT_USAGE = 2, EXIT_UNREACHABLE = 3 };
 /* Prints a message to standard error, with passwords in URLs redacted, and returns `status`. */
 int cli_error(int status, const char *format, ...) __attribute__((format(printf, 2, 3)));
 /* Reports a response that cannot be decoded, and returns the exit status for it. */
-int cli_bad_response(void);
+int cli_report_malformed_response(void);
 /* Prints an indented line below a message of cli_error. */
-void cli_print_detail(const char *format, ...) __attribute__((format(printf, 1, 2)));
+void cli_print_error_detail(const char *format, ...) __attribute__((format(printf, 1, 2)));
 bool cli_mute_errors(bool hush); /* suppresses error messages; returns the previous setting */
 bool cli_errors_are_muted(void);
 struct buf;

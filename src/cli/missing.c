@@ -175,7 +175,7 @@ bool cli_explain_not_found(const struct options *o, enum err e)
     if (!o->verb || cli_errors_are_muted())
         return false;
     if (e == ERR_SECRET_NOT_FOUND && strcmp(o->of->name, "secret") == 0)
-        return word_is_listed("get patch", o->args[0]) && explain_secret(o);
+        return space_separated_list_contains("get patch", o->args[0]) && explain_secret(o);
     return (e == ERR_CONFIG_NOT_FOUND || e == ERR_FLAG_NOT_FOUND) &&
            option_text_if_declared(o, "environment") &&
            cli_warn_if_unknown_environment(o, option_text(o, "environment"));

@@ -76,7 +76,8 @@ const char *option_long_name_from_short_arg(const char *word);
 /* If `word` is a global option mistyped with one dash, such as -json or -env, returns the option's
  * name. Otherwise returns NULL. */
 const char *option_find_single_dash_typo(const char *word);
-char option_letter(const char *name); /* returns the letter of an option's short form, or 0 */
+char option_short_letter_for_name(
+    const char *name); /* returns the letter of an option's short form, or 0 */
 /* Finds an option by name, among the global options and those of all the command's verbs. Returns
  * NULL if there is none. */
 const struct cli_option *option_lookup(const struct cli_command *c, const char *name);

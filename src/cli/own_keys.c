@@ -41,8 +41,8 @@ int count_keys(const struct options *o, struct span key, struct span end, struct
     return status;
 }
 
-int dry_run_add_key_count(const struct options *o, const struct pb_delete_range_request *m,
-                          struct arena *arena)
+int dry_run_add_key_count_to_report(const struct options *o,
+                                    const struct pb_delete_range_request *m, struct arena *arena)
 {
     int64_t count = -1;
     int status = count_keys(o, m->key, m->range_end, arena, &count);
@@ -68,8 +68,8 @@ static int count_included(const struct options *o, const struct pb_delete_range_
     return count_keys(o, start, end, arena, count);
 }
 
-int reserved_keys_check_delete(const struct options *o, const struct pb_delete_range_request *m,
-                               struct arena *arena)
+int cli_refuse_delete_of_secret_keys(const struct options *o,
+                                     const struct pb_delete_range_request *m, struct arena *arena)
 {
     for (size_t i = 0; i < sizeof(protected_keys) / sizeof(*protected_keys); i++) {
         int64_t count;
@@ -85,8 +85,8 @@ int reserved_keys_check_delete(const struct options *o, const struct pb_delete_r
     return EXIT_DONE;
 }
 
-int reserved_keys_check_overwrite(const struct options *o, struct span key, struct span end,
-                                  struct arena *arena)
+int cli_refuse_overwrite_of_secret_keys(const struct options *o, struct span key, struct span end,
+                                        struct arena *arena)
 {
     const struct pb_delete_range_request range = { .key = key, .range_end = end };
     for (size_t i = 0; i < sizeof(protected_keys) / sizeof(*protected_keys); i++) {

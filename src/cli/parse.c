@@ -101,7 +101,7 @@ const char *option_name_from_arg(const char *word)
     return name;
 }
 
-char option_letter(const char *name)
+char option_short_letter_for_name(const char *name)
 {
     for (int i = 0; i < SHORT_FORMS; i++)
         if (strcmp(name, short_forms[i][1]) == 0)
@@ -230,7 +230,8 @@ static const char *suggest_verb(const char *word, const char *const *known, size
                                             "get show read describe view", "delete remove del" };
     for (size_t k = 0; k < sizeof(synonyms) / sizeof(*synonyms); k++)
         for (size_t i = 0; i < n; i++)
-            if (word_is_listed(synonyms[k], word) && word_is_listed(synonyms[k], known[i]))
+            if (space_separated_list_contains(synonyms[k], word) &&
+                space_separated_list_contains(synonyms[k], known[i]))
                 return known[i];
     return nearest_word(word, known, n);
 }
@@ -239,7 +240,8 @@ static const char *suggest_verb(const char *word, const char *const *known, size
  * users try by analogy with `confman flag`, gh or kubectl. */
 static const char *suggest_command(const struct cli_command *c, const char *word)
 {
-    if (strcmp(c->name, "config") == 0 && word_is_listed("rollback diff apply import export", word))
+    if (strcmp(c->name, "config") == 0 &&
+        space_separated_list_contains("rollback diff apply import export", word))
         return word;
     static const char *const commands[][2] = {
         { "login", "login" },
@@ -264,10 +266,10 @@ static int unknown_verb(const struct options *o)
     /* True if the user typed only the start of a longer verb, such as `quota` for `quota set`. */
     bool begun = false;
     for (const struct cli_verb *v = o->of->verbs; v->usage; v++)
-        begun = begun || (o->n_args && verb_starts_with(v, o->args, 1));
+        begun = begun || (o->n_args && verb_name_matches_leading_words(v, o->args, 1));
     for (const struct cli_verb *v = o->of->verbs; v->usage; v++) {
         size_t used = strlen(list);
-        if (begun && !verb_starts_with(v, o->args, 1))
+        if (begun && !verb_name_matches_leading_words(v, o->args, 1))
             continue;
         snprintf(words[n], NAME_BYTES, "%.*s", (int)strcspn(v->usage, " "), v->usage);
         known[n] = words[n];
@@ -423,7 +425,7 @@ static int add_dashed_word(struct parser *p, const char *word)
     const struct options *o = p->out;
     const char *name = option_name_from_arg(word);
     bool known = name && option_lookup(o->of, name), help = strcmp(word, "-h") == 0;
-    bool value_due = o->verb && verb_takes_value_at(o->verb, o->n_args);
+    bool value_due = o->verb && verb_arg_at_position_is_value(o->verb, o->n_args);
     bool has_value =
         known && option_lookup(o->of, name)->value && !word[2] && p->left && p->words[0][0] != '-';
     if (help && value_due)
@@ -515,8 +517,8 @@ static int check_undeclared(const struct options *o, const struct typed *t)
     const char *name = t->option->name, *verb = title(o);
     if (is_off(t->option, t->text))
         return EXIT_DONE;
-    if (strcmp(name, "yes") == 0 || word_is_listed(o->verb->ignores, name) ||
-        word_is_listed(o->of->ignores, name))
+    if (strcmp(name, "yes") == 0 || space_separated_list_contains(o->verb->ignores, name) ||
+        space_separated_list_contains(o->of->ignores, name))
         return cli_error(EXIT_DONE, "warning: --%s has no effect on %s", name, verb);
     return cli_error(EXIT_USAGE, "%s does not support --%s; nothing was done. See confman help %s",
                      verb, name, verb);
@@ -527,7 +529,7 @@ static int check_exclusions(const struct options *o)
     const struct cli_option *const *all = o->verb->options;
     for (int i = 0; i < VERB_OPTIONS_MAX && all[i]; i++)
         for (int k = 0; k < VERB_OPTIONS_MAX && all[k]; k++)
-            if (word_is_listed(all[i]->excludes, all[k]->name) &&
+            if (space_separated_list_contains(all[i]->excludes, all[k]->name) &&
                 !is_off(all[i], o->values[i].given.items[0]) &&
                 !is_off(all[k], o->values[k].given.items[0]))
                 return cli_error(EXIT_USAGE, "--%s and --%s exclude each other", all[i]->name,

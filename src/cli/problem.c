@@ -28,7 +28,7 @@ int cli_print_http_error(const struct options *o, int http, const char *request_
             cli_error(EXIT_REFUSED, "the server answered HTTP %d: %.*s", http, SPAN_ARG(*answer));
     if (detail) {
         cli_print_error_list(errors, detail);
-        cli_print_impact_if_nontrivial(stderr, json);
+        cli_print_change_impact_if_nontrivial(stderr, json);
         cli_print_server_error_hint(o, code, detail);
     }
     if (http >= 500 && request_id[0])

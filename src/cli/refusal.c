@@ -78,7 +78,7 @@ static bool is_identifier(const char *usage_word)
     char word[16];
     usage_word += *usage_word == '[';
     snprintf(word, sizeof(word), "%.*s", (int)strcspn(usage_word, " ].|"), usage_word);
-    return word_is_listed(identifiers, word);
+    return space_separated_list_contains(identifiers, word);
 }
 
 /* Returns how many bytes of an argument may be shown in an error message. This cuts off the
@@ -101,8 +101,8 @@ static int public_length(const struct options *o, const char *argument)
 static bool is_cut_name(const struct options *o, const char *argument)
 {
     return strcmp(o->of->name, "user") == 0 && strchr(argument, ':') &&
-           (!word_is_listed("add passwd", o->args[0]) || given_value(o, "new-password-file") ||
-            option_flag(o, "no-password"));
+           (!space_separated_list_contains("add passwd", o->args[0]) ||
+            given_value(o, "new-password-file") || option_flag(o, "no-password"));
 }
 
 void cli_describe_failed_command(const struct options *o, struct buf *out)
@@ -110,7 +110,7 @@ void cli_describe_failed_command(const struct options *o, struct buf *out)
     int n = verb_name_length(o->verb);
     buf_format(out, "%s%s%.*s", o->of->name, n ? " " : "", n, o->verb->usage);
     for (int i = 0; i < o->n_args; i++)
-        if (is_identifier(verb_usage_skip_words(o->verb, i)))
+        if (is_identifier(verb_usage_text_from_word_index(o->verb, i)))
             buf_format(out, " %.*s%s", public_length(o, o->args[i]), o->args[i],
                        is_cut_name(o, o->args[i]) ? ":..." : "");
     for (size_t i = 0; i < sizeof(scopes) / sizeof(*scopes); i++) {
@@ -120,7 +120,7 @@ void cli_describe_failed_command(const struct options *o, struct buf *out)
     }
     /* Name the default environment in the message, because a forgotten --environment is a common
      * cause of "not found". */
-    if (word_is_listed("config flag", o->of->name) && !given_value(o, "environment"))
+    if (space_separated_list_contains("config flag", o->of->name) && !given_value(o, "environment"))
         buf_text(out, " in environment default");
 }
 
@@ -341,7 +341,7 @@ void cli_print_error_list(const json_t *errors, const char *headline)
         if (repeats_earlier_error(errors, i))
             continue;
         if (what && !told && (key || n || strcmp(headline, what) != 0))
-            cli_print_detail("%s%s%s%s%s", key ? key : "", key && n ? " " : "", at ? at : "",
-                             key || n ? ": " : "", what);
+            cli_print_error_detail("%s%s%s%s%s", key ? key : "", key && n ? " " : "", at ? at : "",
+                                   key || n ? ": " : "", what);
     }
 }

@@ -81,7 +81,7 @@ static int delete_once(struct client *c, const struct pb_delete_range_request *m
     buf_close(&request);
     if (status == EXIT_DONE &&
         pb_delete_range_response_decode(arena_copy(arena, answer), arena, out) != ERR_OK)
-        return cli_bad_response();
+        return cli_report_malformed_response();
     return status;
 }
 

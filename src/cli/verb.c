@@ -14,7 +14,7 @@ static const char *next_word(const char *at)
     return at + (*at == ' ');
 }
 
-bool word_is_listed(const char *list, const char *word)
+bool space_separated_list_contains(const char *list, const char *word)
 {
     for (const char *at = list; at && *at; at = next_word(at))
         if (word_equals(at, word))
@@ -43,7 +43,7 @@ int verb_name_length(const struct cli_verb *v)
     return (int)n;
 }
 
-const char *verb_usage_skip_words(const struct cli_verb *v, int position)
+const char *verb_usage_text_from_word_index(const struct cli_verb *v, int position)
 {
     const char *word = v->usage;
     for (int i = 0; i < position; i++)
@@ -67,7 +67,7 @@ void verb_get_arg_count_range(const struct cli_verb *v, int *min, int *max)
     }
 }
 
-bool verb_takes_value_at(const struct cli_verb *v, int position)
+bool verb_arg_at_position_is_value(const struct cli_verb *v, int position)
 {
     const char *word = v->usage;
     int min, max;
@@ -91,7 +91,7 @@ static int match_name(const struct cli_verb *v, const char *const *words, int n,
     return i;
 }
 
-bool verb_starts_with(const struct cli_verb *v, const char *const *words, int n)
+bool verb_name_matches_leading_words(const struct cli_verb *v, const char *const *words, int n)
 {
     bool whole;
     int matched = match_name(v, words, n, &whole);
@@ -113,7 +113,7 @@ bool verb_uses_global_option(const struct cli_verb *v, const char *name)
     if (strcmp(name, "yes") == 0)
         return v->effect == VERB_DESTROYS || v->destroys_with || v->destroys_if || v->confirms ||
                v->risk;
-    return !word_is_listed(v->ignores, name);
+    return !space_separated_list_contains(v->ignores, name);
 }
 
 /* ---- commands ---- */
@@ -147,7 +147,8 @@ const char *command_resolve_alias(const struct cli_command *c, const char *word)
                                               { "rm", "remove" } };
     for (size_t i = 0; i < sizeof(aliases) / sizeof(aliases[0]); i++)
         for (const struct cli_verb *v = c->verbs; v->usage; v++)
-            if (strcmp(word, aliases[i][0]) == 0 && verb_starts_with(v, &aliases[i][1], 1))
+            if (strcmp(word, aliases[i][0]) == 0 &&
+                verb_name_matches_leading_words(v, &aliases[i][1], 1))
                 return aliases[i][1];
     return word;
 }

@@ -101,19 +101,19 @@ struct cli_command {
 };
 
 /* True if the word is in the list, whose words are separated by spaces. The list may be NULL. */
-bool word_is_listed(const char *list, const char *word);
+bool space_separated_list_contains(const char *list, const char *word);
 
 /* The length of the verb's name at the start of its usage; 0 if it has none. */
 int verb_name_length(const struct cli_verb *v);
 /* Returns the rest of the usage string, starting at word number `position`, or "" if it has fewer
  * words. */
-const char *verb_usage_skip_words(const struct cli_verb *v, int position);
+const char *verb_usage_text_from_word_index(const struct cli_verb *v, int position);
 /* The least and the greatest number of arguments, including the words of the name. */
 void verb_get_arg_count_range(const struct cli_verb *v, int *min, int *max);
 /* True if the argument at this position is a value, which may start with a dash. */
-bool verb_takes_value_at(const struct cli_verb *v, int position);
+bool verb_arg_at_position_is_value(const struct cli_verb *v, int position);
 /* True if the words match the verb's name, up to the end of the shorter of the two. */
-bool verb_starts_with(const struct cli_verb *v, const char *const *words, int n);
+bool verb_name_matches_leading_words(const struct cli_verb *v, const char *const *words, int n);
 /* The index of an option in v->options, or -1. */
 int verb_find_option(const struct cli_verb *v, const char *name);
 

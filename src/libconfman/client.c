@@ -500,7 +500,7 @@ static void take_incoming(struct confman *c)
     c->joining = NULL;
     struct confman_service *serving = c->serving;
     c->serving = NULL;
-    struct tenure *taking_part = c->taking_part;
+    struct lease_holder *taking_part = c->taking_part;
     c->taking_part = NULL;
     char *token = c->next_token;
     c->next_token = NULL;

@@ -307,7 +307,7 @@ struct confman {
     struct confman_copy *copies;
     struct confman_instance *instances;
     struct confman_service *services;
-    struct tenure *tenures;
+    struct lease_holder *tenures;
     int64_t next_copy, watch_not_before_ms, say_not_before_ms, second_ms;
     struct loop_timer timer; /* for the next turn */
     bool inside;             /* without a thread: a turn is being done */
@@ -320,7 +320,7 @@ struct confman {
     struct confman_copy *opening;
     struct confman_instance *joining;
     struct confman_service *serving;
-    struct tenure *taking_part;
+    struct lease_holder *taking_part;
     char session[CONFMAN_SESSION_MAX];
     uint64_t session_start;           /* bytes of tokens that were dropped before these */
     char pushed[CONFMAN_SESSION_MAX]; /* the token of the last change from the stream, or "" */
@@ -477,7 +477,7 @@ int64_t instance_next_timeout_ms(const struct confman *c, int64_t ms);
 
 /* ---- tenure.c: leases, locks, elections ---- */
 
-void lease_holder_attach_to_client(struct confman *c, struct tenure *list); /* from callers */
+void lease_holder_attach_to_client(struct confman *c, struct lease_holder *list); /* from callers */
 void lease_holder_tick_all(struct confman *c);
 int64_t lease_holder_next_timeout_ms(const struct confman *c, int64_t ms);
 

@@ -1,16 +1,16 @@
 /* The public API for leases, locks and elections. All three are thin wrappers around a lease that
- * the client keeps alive (struct tenure). */
+ * the client keeps alive (struct lease_holder). */
 #include "libconfman/tenure.h"
 
-static struct tenure *as_tenure(const void *what)
+static struct lease_holder *as_tenure(const void *what)
 {
-    return (struct tenure *)(uintptr_t)what;
+    return (struct lease_holder *)(uintptr_t)what;
 }
 
 /* Opens a lease or lock and waits until it is acquired. Closes it again on failure or timeout. */
-static enum confman_code open_and_wait(struct confman *c, enum tenure_kind kind, const char *name,
-                                       int64_t ttl_ms, int64_t wait_ms, struct tenure **out,
-                                       struct confman_error *error)
+static enum confman_code open_and_wait(struct confman *c, enum lease_holder_kind kind,
+                                       const char *name, int64_t ttl_ms, int64_t wait_ms,
+                                       struct lease_holder **out, struct confman_error *error)
 {
     enum confman_code code = lease_holder_open(c, kind, name, NULL, ttl_ms, out, error);
     if (code != CONFMAN_OK)
@@ -27,7 +27,7 @@ enum confman_code confman_lease_open(struct confman *c, int64_t ttl_ms, struct c
                                      struct confman_error *error)
 {
     int64_t wait_ms = c ? c->timeout_ms : 0;
-    struct tenure *t = NULL;
+    struct lease_holder *t = NULL;
     if (!out)
         return error_set(error, CONFMAN_MISUSE, "out is NULL");
     enum confman_code code = open_and_wait(c, TENURE_LEASE, NULL, ttl_ms, wait_ms, &t, error);
@@ -42,7 +42,7 @@ void confman_lease_close(struct confman_lease *lease)
 
 int64_t confman_lease_id(const struct confman_lease *lease)
 {
-    struct tenure *t = as_tenure(lease);
+    struct lease_holder *t = as_tenure(lease);
     if (!t)
         return 0;
     monitor_enter(t->client->monitor);
@@ -60,7 +60,7 @@ enum confman_code confman_lock_open(struct confman *c, const char *name, int64_t
                                     int64_t wait_ms, struct confman_lock **out,
                                     struct confman_error *error)
 {
-    struct tenure *t = NULL;
+    struct lease_holder *t = NULL;
     if (!out)
         return error_set(error, CONFMAN_MISUSE, "out is NULL");
     enum confman_code code = open_and_wait(c, TENURE_LOCK, name, ttl_ms, wait_ms, &t, error);
@@ -89,7 +89,7 @@ enum confman_code confman_election_open(struct confman *c, const char *name, con
                                         int64_t ttl_ms, struct confman_election **out,
                                         struct confman_error *error)
 {
-    struct tenure *t = NULL;
+    struct lease_holder *t = NULL;
     if (!out)
         return error_set(error, CONFMAN_MISUSE, "out is NULL");
     enum confman_code code = lease_holder_open(c, TENURE_ELECTION, name, value, ttl_ms, &t, error);

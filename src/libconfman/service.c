@@ -286,7 +286,7 @@ static void free_service(struct confman_service *s)
     char *texts[] = { s->service, s->ns, s->tag, s->zone, s->cache_file };
     service_remove_instances(s);
     service_free_balancer(s);
-    service_policy_close(s->policy);
+    service_mesh_policy_free(s->policy);
     if (s->client)
         arena_close(&s->identities);
     VEC_CLOSE(&s->seats, &s->alloc);

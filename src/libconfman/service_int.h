@@ -65,12 +65,12 @@ struct retired {
 };
 
 /* The service's mesh settings. They are replaced under the client's lock. */
-struct policy {
+struct service_mesh_policy {
     struct arena memory;
     struct span json, domain; /* json: the settings as received; empty if there are none */
     struct mesh_name name;
     struct mesh_traffic traffic;
-    struct mesh_callers callers;
+    struct mesh_caller_rules callers;
     bool has_traffic, has_callers;
 };
 
@@ -93,7 +93,7 @@ struct confman_service {
     enum balance_policy own_way;
     int32_t own_calls_max;
     bool mesh;
-    struct policy *policy;
+    struct service_mesh_policy *policy;
     struct arena identities; /* holds the identity strings that targets point to */
     const char *identity;    /* expected TLS identity; NULL for plaintext */
     char *service, *ns, *tag, *zone, *cache_file;
@@ -138,7 +138,7 @@ bool service_is_waiting_for_dns(const struct confman_service *s);
 /* Replaces the service's mesh policy. `message` is the "mesh" field of a server update that lists
  * all instances, or NULL. */
 void service_set_mesh_policy(struct confman_service *s, const struct jdoc *message);
-void service_policy_close(struct policy *p);
+void service_mesh_policy_free(struct service_mesh_policy *p);
 
 /* Ejects failing instances or readmits them, and rebuilds the load-balancing table if anything has
  * changed. */

@@ -10,9 +10,9 @@ static struct span string_field(const struct jdoc *told, const char *name, struc
 
 /* Parses the service's mesh settings. If this release cannot parse the traffic policy, the default
  * applies; if it cannot parse the allowed callers, they count as unknown. */
-static struct policy *read_policy(struct confman_service *s, const struct jdoc *told)
+static struct service_mesh_policy *read_policy(struct confman_service *s, const struct jdoc *told)
 {
-    struct policy *p = mem_zero(&s->alloc, sizeof(*p));
+    struct service_mesh_policy *p = mem_zero(&s->alloc, sizeof(*p));
     struct arena *arena = &p->memory;
     struct buf json;
     arena_open_small(arena, &s->alloc);
@@ -37,7 +37,7 @@ static struct policy *read_policy(struct confman_service *s, const struct jdoc *
     return p;
 }
 
-void service_policy_close(struct policy *p)
+void service_mesh_policy_free(struct service_mesh_policy *p)
 {
     if (!p)
         return;
@@ -56,7 +56,7 @@ void service_set_mesh_policy(struct confman_service *s, const struct jdoc *told)
                                                  * application passes a hash with each call, so the
                                                  * application has to enable it itself. */
                                                 [MESH_PICK_HASH] = BALANCE_LEAST };
-    struct policy *old = s->policy, *p = read_policy(s, told);
+    struct service_mesh_policy *old = s->policy, *p = read_policy(s, told);
     const struct mesh_traffic *t = &p->traffic;
     monitor_enter(s->client->monitor);
     s->policy = p;
@@ -69,7 +69,7 @@ void service_set_mesh_policy(struct confman_service *s, const struct jdoc *told)
     if (s->mesh && p->domain.len && !(old && span_equal(old->domain, p->domain)))
         s->identity = (const char *)mesh_format_spiffe_id(p->domain, p->name, &s->identities).data;
     s->changed = s->changed || (old && !span_equal(old->json, p->json));
-    service_policy_close(old);
+    service_mesh_policy_free(old);
 }
 
 struct call_authorization {
@@ -85,11 +85,12 @@ static void authorize_call(void *context)
     struct span domain;
     int rule;
     monitor_enter(q->service->client->monitor);
-    const struct policy *p = q->service->policy;
+    const struct service_mesh_policy *p = q->service->policy;
     if (!p->has_callers)
         q->code = CONFMAN_UNAVAILABLE;
     else if (mesh_parse_spiffe_id(q->peer, &domain, &from) && span_equal(domain, p->domain) &&
-             mesh_allows_call(&p->callers.lists[MESH_ALLOW], from, q->method, q->path, &rule))
+             mesh_rules_allow_request(&p->callers.lists[MESH_ALLOW], from, q->method, q->path,
+                                      &rule))
         q->code = CONFMAN_OK;
     else
         q->code = CONFMAN_DENIED;

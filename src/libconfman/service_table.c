@@ -108,13 +108,13 @@ static struct balance_table *build(struct confman_service *s, struct balance_tar
     uint32_t shares[MESH_SUBSETS_MAX] = { 0 };
     size_t n = 0;
     for (size_t i = 0; t->n_subsets && i < route->n_shares; i++) {
-        const struct mesh_share *share = &route->shares[i];
+        const struct mesh_weighted_target *share = &route->shares[i];
         if (!mesh_name_equal(share->to, s->policy->name))
             continue;
         parts[n] = table_of(s, share->subset < 0 ? 0 : 1U << share->subset, targets);
         shares[n++] = share->percent;
     }
-    struct balance_table *split = balance_build_split_table(parts, shares, n, &s->alloc);
+    struct balance_table *split = balance_build_traffic_split_table(parts, shares, n, &s->alloc);
     return split ? split : table_of(s, 0, targets);
 }
 

@@ -35,7 +35,7 @@ static void abandon(struct rpc **call)
     *call = NULL;
 }
 
-static struct rpc *new_call(struct tenure *t, const char *path, int64_t timeout_ms,
+static struct rpc *new_call(struct lease_holder *t, const char *path, int64_t timeout_ms,
                             void (*on_done)(struct confman *c, struct rpc *call))
 {
     struct rpc *call = rpc_new("POST");
@@ -48,7 +48,7 @@ static struct rpc *new_call(struct tenure *t, const char *path, int64_t timeout_
     return call;
 }
 
-static void schedule_retry(struct tenure *t, const struct confman_error *error)
+static void schedule_retry(struct lease_holder *t, const struct confman_error *error)
 {
     t->due_ms =
         client_now(t->client) + (error_refuses(error->code) ? TENURE_REFUSED_MS : TENURE_RETRY_MS);
@@ -62,7 +62,7 @@ static void schedule_retry(struct tenure *t, const struct confman_error *error)
 
 static void on_acquired(struct confman *c, struct rpc *call)
 {
-    struct tenure *t = call->owner;
+    struct lease_holder *t = call->owner;
     struct pb_lock_response lock = { .key = SPAN_NONE };
     struct pb_campaign_response office;
     struct arena arena;
@@ -92,7 +92,7 @@ static void on_acquired(struct confman *c, struct rpc *call)
     rpc_free(call);
 }
 
-static void start_acquire(struct tenure *t)
+static void start_acquire(struct lease_holder *t)
 {
     bool lock = t->kind == TENURE_LOCK;
     t->taking = new_call(t, lock ? "/v3lockpb.Lock/Lock" : "/v3electionpb.Election/Campaign",
@@ -112,7 +112,7 @@ static void start_acquire(struct tenure *t)
 
 /* Records the lease's new TTL. If ttl_s is 0, the lease has expired and the lock or leadership is
  * lost; an election then starts again. */
-static void update_lease(struct tenure *t, int64_t lease, int64_t ttl_s)
+static void update_lease(struct lease_holder *t, int64_t lease, int64_t ttl_s)
 {
     struct confman *c = t->client;
     bool ended = ttl_s <= 0;
@@ -130,7 +130,7 @@ static void update_lease(struct tenure *t, int64_t lease, int64_t ttl_s)
 
 static void on_granted(struct confman *c, struct rpc *call)
 {
-    struct tenure *t = call->owner;
+    struct lease_holder *t = call->owner;
     struct pb_lease_grant_response r;
     struct arena arena;
     struct span message;
@@ -150,7 +150,7 @@ static void on_granted(struct confman *c, struct rpc *call)
 
 static void on_renewed(struct confman *c, struct rpc *call)
 {
-    struct tenure *t = call->owner;
+    struct lease_holder *t = call->owner;
     struct pb_lease_keep_alive_response r = { .ttl = 0 };
     struct arena arena;
     struct span message;
@@ -168,13 +168,13 @@ static void on_renewed(struct confman *c, struct rpc *call)
 
 static void on_revoked(struct confman *c, struct rpc *call)
 {
-    struct tenure *t = call->owner;
+    struct lease_holder *t = call->owner;
     (void)c;
     t->asking = NULL;
     rpc_free(call);
 }
 
-static void send_lease_request(struct tenure *t)
+static void send_lease_request(struct lease_holder *t)
 {
     struct pb_lease_grant_request grant = { .ttl = t->ttl_s };
     struct pb_lease_keep_alive_request keep = { .id = t->lease };
@@ -202,7 +202,7 @@ static void send_lease_request(struct tenure *t)
 
 /* Sends the lease and lock requests that are due. Returns true once the application has closed the
  * lease and no request is left to send. */
-static bool step(struct tenure *t)
+static bool step(struct lease_holder *t)
 {
     struct confman *c = t->client;
     monitor_enter(c->monitor);
@@ -231,10 +231,10 @@ static bool step(struct tenure *t)
     return false;
 }
 
-void lease_holder_attach_to_client(struct confman *c, struct tenure *list)
+void lease_holder_attach_to_client(struct confman *c, struct lease_holder *list)
 {
     while (list) {
-        struct tenure *next = list->next;
+        struct lease_holder *next = list->next;
         list->next = c->tenures;
         c->tenures = list;
         list = next;
@@ -243,8 +243,8 @@ void lease_holder_attach_to_client(struct confman *c, struct tenure *list)
 
 void lease_holder_tick_all(struct confman *c)
 {
-    for (struct tenure **at = &c->tenures; *at;) {
-        struct tenure *t = *at;
+    for (struct lease_holder **at = &c->tenures; *at;) {
+        struct lease_holder *t = *at;
         if (!step(t)) {
             at = &t->next;
             continue;
@@ -260,7 +260,7 @@ void lease_holder_tick_all(struct confman *c)
 int64_t lease_holder_next_timeout_ms(const struct confman *c, int64_t ms)
 {
     int64_t now_ms = client_now((struct confman *)(uintptr_t)c);
-    for (const struct tenure *t = c->tenures; t; t = t->next)
+    for (const struct lease_holder *t = c->tenures; t; t = t->next)
         if (!t->asking && !t->over && t->due_ms - now_ms < ms)
             ms = t->due_ms > now_ms ? t->due_ms - now_ms : 1;
     return ms;
@@ -270,7 +270,7 @@ int64_t lease_holder_next_timeout_ms(const struct confman *c, int64_t ms)
 
 struct open_args {
     struct work work;
-    struct tenure *tenure;
+    struct lease_holder *tenure;
     const char *name, *value;
     int64_t ttl_ms;
 };
@@ -278,7 +278,7 @@ struct open_args {
 static void do_open(void *context)
 {
     struct open_args *p = context;
-    struct tenure *t = p->tenure;
+    struct lease_holder *t = p->tenure;
     struct confman *c = p->work.c;
     bool named =
         t->kind == TENURE_LEASE || (p->name && p->name[0] && utf8_valid(span_text(p->name)));
@@ -298,7 +298,7 @@ static void do_open(void *context)
     monitor_leave(c->monitor);
 }
 
-static void free_tenure(struct tenure *t)
+static void free_tenure(struct lease_holder *t)
 {
     buf_close(&t->name);
     buf_close(&t->value);
@@ -306,9 +306,9 @@ static void free_tenure(struct tenure *t)
     free(t);
 }
 
-enum confman_code lease_holder_open(struct confman *c, enum tenure_kind kind, const char *name,
-                                    const char *value, int64_t ttl_ms, struct tenure **out,
-                                    struct confman_error *error)
+enum confman_code lease_holder_open(struct confman *c, enum lease_holder_kind kind,
+                                    const char *name, const char *value, int64_t ttl_ms,
+                                    struct lease_holder **out, struct confman_error *error)
 {
     struct open_args p = { .name = name, .value = value, .ttl_ms = ttl_ms };
     p.tenure = calloc(1, sizeof(*p.tenure));
@@ -329,7 +329,7 @@ enum confman_code lease_holder_open(struct confman *c, enum tenure_kind kind, co
 
 static void do_close(void *context)
 {
-    struct tenure *t = context;
+    struct lease_holder *t = context;
     struct confman *c = t->client;
     monitor_enter(c->monitor);
     t->closing = true;
@@ -345,19 +345,19 @@ static void do_close(void *context)
         free_tenure(t);
 }
 
-void lease_holder_close(struct tenure *t)
+void lease_holder_close(struct lease_holder *t)
 {
     struct check_catch bug;
     if (t && t->client->process == monitor_process() && !client_inside(t->client))
         (void)check_caught(do_close, t, &bug);
 }
 
-static bool is_acquired(const struct tenure *t)
+static bool is_acquired(const struct lease_holder *t)
 {
     return t->lease && (t->kind == TENURE_LEASE || t->held);
 }
 
-enum confman_code lease_holder_wait_acquired(struct tenure *t, int64_t timeout_ms,
+enum confman_code lease_holder_wait_acquired(struct lease_holder *t, int64_t timeout_ms,
                                              struct confman_error *error)
 {
     struct confman_error own;
@@ -385,7 +385,7 @@ enum confman_code lease_holder_wait_acquired(struct tenure *t, int64_t timeout_m
     return e->code;
 }
 
-int64_t lease_holder_remaining_ms(struct tenure *t)
+int64_t lease_holder_remaining_ms(struct lease_holder *t)
 {
     if (!t)
         return 0;

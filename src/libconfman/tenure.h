@@ -2,12 +2,12 @@
 #pragma once
 #include "libconfman/confman_int.h"
 
-enum tenure_kind { TENURE_LEASE, TENURE_LOCK, TENURE_ELECTION };
+enum lease_holder_kind { TENURE_LEASE, TENURE_LOCK, TENURE_ELECTION };
 
-struct tenure {
+struct lease_holder {
     struct confman *client;
-    struct tenure *next;
-    enum tenure_kind kind;
+    struct lease_holder *next;
+    enum lease_holder_kind kind;
     struct alloc alloc;
     struct buf name, value;
     int64_t ttl_s;
@@ -32,13 +32,13 @@ struct tenure {
 
 /* Validates the arguments, and has the library's background thread start acquiring the lease, lock
  * or leadership. name and value may be NULL. */
-enum confman_code lease_holder_open(struct confman *c, enum tenure_kind kind, const char *name,
-                                    const char *value, int64_t ttl_ms, struct tenure **out,
-                                    struct confman_error *error);
-void lease_holder_close(struct tenure *t);
+enum confman_code lease_holder_open(struct confman *c, enum lease_holder_kind kind,
+                                    const char *name, const char *value, int64_t ttl_ms,
+                                    struct lease_holder **out, struct confman_error *error);
+void lease_holder_close(struct lease_holder *t);
 /* Waits until the lease, lock or leadership is acquired. Fails with CONFMAN_BUSY,
  * CONFMAN_UNAVAILABLE, or the server's error. */
-enum confman_code lease_holder_wait_acquired(struct tenure *t, int64_t timeout_ms,
+enum confman_code lease_holder_wait_acquired(struct lease_holder *t, int64_t timeout_ms,
                                              struct confman_error *error);
 /* Returns how long the lease, lock or leadership is certain to last; 0 if it is not held. */
-int64_t lease_holder_remaining_ms(struct tenure *t);
+int64_t lease_holder_remaining_ms(struct lease_holder *t);

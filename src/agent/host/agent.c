@@ -33,7 +33,7 @@ void agent_write_metrics(const struct agent *a, struct buf *out)
     const struct agent_metrics *m = &a->metrics;
     int64_t services = 0, checks = 0, unsent = 0;
     for (size_t i = 0; i < a->entries.n; i++) {
-        const struct agent_entry *e = a->entries.items[i];
+        const struct agent_registration *e = a->entries.items[i];
         services += !e->gone && e->is.kind == CONSUL_IS_SERVICE;
         checks += !e->gone && e->is.kind == CONSUL_IS_CHECK;
         unsent += e->gone || e->unsent || e->status_unsent;
@@ -178,7 +178,8 @@ static bool read_node(struct agent *a)
             "--node-name must be 1 to 256 ASCII characters without spaces or slashes");
     if (!address)
         return read_node_meta(a);
-    if (!catalog_parse_address(span_text(address), &ip) || word_is_listed("0.0.0.0 ::", address))
+    if (!catalog_parse_address(span_text(address), &ip) ||
+        space_separated_list_contains("0.0.0.0 ::", address))
         return USAGE_ERROR("--advertise must be an IP address of this host, not \"%s\"", address);
     a->address[catalog_format_address(&ip, a->address)] = '\0';
     return read_node_meta(a);
@@ -344,7 +345,7 @@ static void close_agent(struct agent *a)
     agent_sync_close(a);
     agent_free_pending_writes(a);
     while (a->entries.n)
-        agent_entry_free(a->entries.items[a->entries.n - 1]);
+        agent_registration_free(a->entries.items[a->entries.n - 1]);
     VEC_CLOSE(&a->entries, &cli_heap);
     agent_upstream_close_all(a);
     for (int i = 0; i < 2; i++) {

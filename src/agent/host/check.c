@@ -22,12 +22,12 @@ enum {
 };
 
 struct check_run {
-    struct agent_entry *entry;
+    struct agent_registration *entry;
     struct arena arena;
     struct probe_target target;
     struct probe_options options;
     int redirects;
-    struct agent_link *link;
+    struct agent_conn *link;
     struct probe_exchange *exchange;
     /* For a script check: its process ID, its output pipe, and a descriptor that signals its exit.
      * The descriptors are valid only if `process` is not 0. */
@@ -76,7 +76,7 @@ const char *agent_check_validate(const struct agent *a, const struct consul_defi
 
 /* ---- results ---- */
 
-static void set_status(struct agent_entry *e, enum catalog_status status, struct span output)
+static void set_status(struct agent_registration *e, enum catalog_status status, struct span output)
 {
     output = utf8_truncate(output, CATALOG_OUTPUT_MAX);
     if (status == e->status && span_equal(output, buf_all(&e->output)))
@@ -97,7 +97,8 @@ static void set_status(struct agent_entry *e, enum catalog_status status, struct
 /* Counts consecutive successes and failures of a check. The check's status changes only once the
  * count reaches its threshold: success_before_passing, failures_before_warning or
  * failures_before_critical. */
-static void count_result(struct agent_entry *e, enum catalog_status status, struct span output)
+static void count_result(struct agent_registration *e, enum catalog_status status,
+                         struct span output)
 {
     const struct catalog_check *c = &e->is.check;
     bool fails = status == CATALOG_CRITICAL;
@@ -114,7 +115,7 @@ static void disconnect(struct check_run *r)
     if (r->exchange)
         probe_exchange_close(r->exchange);
     if (r->link)
-        agent_link_close(r->link);
+        agent_conn_close(r->link);
     r->exchange = NULL;
     r->link = NULL;
 }
@@ -128,7 +129,7 @@ static void close_script(struct check_run *r)
     tcp_close(r->ended_fd);
 }
 
-void agent_check_stop(struct agent_entry *e)
+void agent_check_stop(struct agent_registration *e)
 {
     struct check_run *r = e->run;
     loop_timer_clear(e->agent->loop, &e->timer);
@@ -151,7 +152,7 @@ static void run(void *context);
  * to the output that the run has collected. */
 static void finish(struct check_run *r, enum catalog_status status, struct span text)
 {
-    struct agent_entry *e = r->entry;
+    struct agent_registration *e = r->entry;
     int64_t ms = e->is.check.interval_ms;
     buf_span(&r->output, text);
     count_result(e, status, buf_all(&r->output));
@@ -242,7 +243,7 @@ static void evaluate(struct check_run *r)
     buf_open(&b, &cli_heap);
     enum probe_verdict verdict = probe_exchange_get_result(r->exchange, &b, &redirect);
     struct span text = arena_take(&r->arena, &b);
-    if (!redirect.location.len || !catalog_check_follows_redirects(&r->entry->is.check)) {
+    if (!redirect.location.len || !catalog_http_check_follows_redirects(&r->entry->is.check)) {
         finish(r, statuses[verdict], text);
     } else if (r->redirects++ == REDIRECTS_MAX) {
         fail(r, "stopped after 10 redirects");
@@ -274,14 +275,14 @@ static void on_event(void *context, const struct dial_event *event)
     buf_open(&out, &cli_heap);
     if (event->state == DIAL_OPEN) {
         r->exchange = probe_exchange_open(&cli_heap, &r->target, &r->options, &out);
-        agent_link_send(r->link, buf_all(&out));
+        agent_conn_send(r->link, buf_all(&out));
         buf_reset(&out);
     }
     bool heard = event->in.len || event->state != DIAL_OPEN || r->target.kind == PROBE_TCP;
     bool known =
         heard && r->exchange && probe_exchange_receive(r->exchange, event->in, ended, &out);
     if (out.len && !ended)
-        agent_link_send(r->link, buf_all(&out));
+        agent_conn_send(r->link, buf_all(&out));
     buf_close(&out);
     if (known)
         evaluate(r);
@@ -307,8 +308,8 @@ static struct tls_context *tls_of(struct check_run *r, char why[TLS_WHY_MAX])
 static void connect_to_target(struct check_run *r)
 {
     struct span host = r->target.host.len ? r->target.host : SPAN("localhost");
-    struct link_options o = { .tls_name = r->entry->is.check.server_name,
-                              .datagram = r->target.kind == PROBE_UDP };
+    struct agent_conn_options o = { .tls_name = r->entry->is.check.server_name,
+                                    .datagram = r->target.kind == PROBE_UDP };
     char why[TLS_WHY_MAX];
     snprintf(o.address.host, sizeof(o.address.host), "%.*s", SPAN_ARG(host));
     snprintf(o.address.port, sizeof(o.address.port), "%u", r->target.port);
@@ -317,7 +318,7 @@ static void connect_to_target(struct check_run *r)
     else if (r->target.tls && !(o.tls = tls_of(r, why)))
         fail(r, why);
     else
-        r->link = agent_link_open(r->entry->agent, &o, on_event, r);
+        r->link = agent_conn_open(r->entry->agent, &o, on_event, r);
 }
 
 static void start_probe(struct check_run *r)
@@ -333,7 +334,8 @@ static void start_probe(struct check_run *r)
     buf_text(&r->output, names[r->target.kind]);
     if (r->target.kind == PROBE_HTTP)
         buf_format(&r->output, " %s", c->method.len ? arena_text(&r->arena, c->method) : "GET");
-    buf_format(&r->output, " %s: ", redact_url_if_sensitive(catalog_check_url(c), &r->arena));
+    buf_format(&r->output,
+               " %s: ", redact_url_if_sensitive(catalog_get_health_check_url(c), &r->arena));
     connect_to_target(r);
 }
 
@@ -344,14 +346,14 @@ static void evaluate_alias(struct check_run *r)
     const struct agent *a = r->entry->agent;
     struct span service = r->entry->is.check.target;
     enum catalog_status worst = CATALOG_PASSING;
-    if (!agent_entry_get(a, CONSUL_IS_SERVICE, service)) {
+    if (!agent_registration_get(a, CONSUL_IS_SERVICE, service)) {
         fail(r, "this host has registered no service with the aliased ID");
         return;
     }
     for (size_t i = 0; i < a->entries.n; i++) {
-        const struct agent_entry *e = a->entries.items[i];
+        const struct agent_registration *e = a->entries.items[i];
         enum catalog_status status = e->is.kind == CONSUL_IS_CHECK ? e->status : CATALOG_CRITICAL;
-        if (e != r->entry && agent_entry_belongs_to_service(e, service) && status > worst)
+        if (e != r->entry && agent_registration_belongs_to_service(e, service) && status > worst)
             worst = status;
     }
     finish(r, worst,
@@ -361,7 +363,7 @@ static void evaluate_alias(struct check_run *r)
 
 static void on_timeout(void *context)
 {
-    struct check_run *r = ((struct agent_entry *)context)->run;
+    struct check_run *r = ((struct agent_registration *)context)->run;
     if (r->process) {
         struct span output = arena_copy(&r->arena, buf_all(&r->output));
         buf_reset(&r->output);
@@ -375,7 +377,7 @@ static void on_timeout(void *context)
 
 static void run(void *context)
 {
-    struct agent_entry *e = context;
+    struct agent_registration *e = context;
     const struct catalog_check *c = &e->is.check;
     bool script = span_is(c->type, "script");
     struct check_run *r = mem_zero(&cli_heap, sizeof(*r));
@@ -396,7 +398,7 @@ static void run(void *context)
 
 static void on_ttl_expired(void *context)
 {
-    struct agent_entry *e = context;
+    struct agent_registration *e = context;
     struct buf b;
     buf_open(&b, &cli_heap);
     buf_text(&b, "TTL expired");
@@ -408,7 +410,7 @@ static void on_ttl_expired(void *context)
     buf_close(&b);
 }
 
-void agent_check_start(struct agent_entry *e)
+void agent_check_start(struct agent_registration *e)
 {
     if (e->is.check.target.len)
         agent_set_timer(e->agent, &e->timer, (int64_t)(loop_random() % FIRST_RUN_MS), run, e);
@@ -416,7 +418,8 @@ void agent_check_start(struct agent_entry *e)
         agent_set_timer(e->agent, &e->timer, e->is.check.ttl_ms, on_ttl_expired, e);
 }
 
-void agent_check_report_ttl(struct agent_entry *e, enum catalog_status status, struct span output)
+void agent_check_report_ttl(struct agent_registration *e, enum catalog_status status,
+                            struct span output)
 {
     set_status(e, status, output);
     agent_check_start(e);
@@ -425,18 +428,19 @@ void agent_check_report_ttl(struct agent_entry *e, enum catalog_status status, s
 void agent_reap_critical_services(struct agent *a)
 {
     for (size_t i = 0; i < a->entries.n; i++) {
-        const struct agent_entry *e = a->entries.items[i];
+        const struct agent_registration *e = a->entries.items[i];
         int64_t ms = e->is.check.hide_after_ms;
         if (e->gone || !ms || e->status != CATALOG_CRITICAL ||
             loop_now_ms(a->loop) - e->critical_ms <
                 (ms < CATALOG_HIDE_MS_MIN ? CATALOG_HIDE_MS_MIN : ms))
             continue;
-        struct agent_entry *service = agent_entry_get(a, CONSUL_IS_SERVICE, e->is.service_id);
+        struct agent_registration *service =
+            agent_registration_get(a, CONSUL_IS_SERVICE, e->is.service_id);
         if (!service)
             continue;
         AGENT_LOG("service \"%.*s\" is deregistered: check \"%.*s\" was critical for too long",
                   SPAN_ARG(service->is.id), SPAN_ARG(e->is.id));
-        agent_entry_remove(service);
+        agent_registration_remove(service);
         (void)agent_save_registrations(a);
         i = SIZE_MAX; /* The list has changed, so start over. */
     }

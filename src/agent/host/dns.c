@@ -31,7 +31,7 @@ struct dns_query {
     struct dns_question question;
     uint16_t id; /* the query ID that is sent to the member */
     size_t server, tried;
-    struct agent_link *link;
+    struct agent_conn *link;
     struct buf in;
     struct loop_timer timer;
 };
@@ -40,7 +40,7 @@ static void free_query(void *context)
 {
     struct dns_query *q = context;
     if (q->link)
-        agent_link_close(q->link);
+        agent_conn_close(q->link);
     loop_timer_clear(q->agent->loop, &q->timer);
     *q->place = q->next;
     if (q->next)
@@ -183,7 +183,7 @@ static void attempt(struct dns_query *q);
 static void fail(struct dns_query *q)
 {
     struct agent *a = q->agent;
-    agent_link_close(q->link);
+    agent_conn_close(q->link);
     q->link = NULL;
     agent_stop_preferring_server(&a->dns_servers, q->server);
     q->server = (q->server + 1) % a->dns_servers.n;
@@ -231,7 +231,7 @@ static void on_event(void *context, const struct dial_event *event)
     struct span reply = event->in;
     if (event->state == DIAL_OPEN) {
         write_message(q->message, q->id, q->client != NULL, &q->in);
-        agent_link_send(q->link, buf_all(&q->in));
+        agent_conn_send(q->link, buf_all(&q->in));
         buf_reset(&q->in);
         return;
     }
@@ -246,13 +246,13 @@ static void on_event(void *context, const struct dial_event *event)
 static void attempt(struct dns_query *q)
 {
     struct agent *a = q->agent;
-    struct link_options o = { a->dns_servers.items[q->server].address, .datagram = !q->client,
-                              .to_member = true };
+    struct agent_conn_options o = { a->dns_servers.items[q->server].address, .datagram = !q->client,
+                                    .to_member = true };
     struct span cached;
     bool last = a->reachable && q->tried + 1 == a->dns_servers.n && !find_cached(q, &cached);
     buf_reset(&q->in);
     q->id = (uint16_t)loop_random();
-    q->link = agent_link_open(a, &o, on_event, q);
+    q->link = agent_conn_open(a, &o, on_event, q);
     agent_set_timer(a, &q->timer, last ? DNS_LAST_ATTEMPT_MS : DNS_ATTEMPT_MS, on_timeout, q);
 }
 

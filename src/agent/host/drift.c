@@ -19,7 +19,7 @@ static bool differs(const struct jdoc *one, const struct jdoc *other)
 }
 
 /* Returns the service as a member would list it, with its defaults filled in. */
-static const struct jdoc *expected_service(const struct agent_entry *e)
+static const struct jdoc *expected_service(const struct agent_registration *e)
 {
     struct agent *a = e->agent;
     struct consul_host_item item = { .is = &e->is, .visible = true };
@@ -30,11 +30,11 @@ static const struct jdoc *expected_service(const struct agent_entry *e)
     struct http_answer answer;
     struct buf body;
     buf_open(&body, &cli_heap);
-    consul_write_agent_local_response(&call, &host, &body, &a->sync.arena, &answer);
+    consul_build_agent_local_read_response(&call, &host, &body, &a->sync.arena, &answer);
     return parse(a, arena_take(&a->sync.arena, &body));
 }
 
-static bool service_differs(const struct agent_entry *e, const struct jdoc *listed)
+static bool service_differs(const struct agent_registration *e, const struct jdoc *listed)
 {
     static const char *const fields[] = {
         "Service", "Kind",    "Address",         "Port",
@@ -48,7 +48,7 @@ static bool service_differs(const struct agent_entry *e, const struct jdoc *list
            differs(jdoc_get(expected, "Tags"), jdoc_get(listed, "Tags"));
 }
 
-void drift_resync_service_if_changed(struct agent_entry *e, const struct jdoc *listed)
+void agent_drift_resync_service_if_changed(struct agent_registration *e, const struct jdoc *listed)
 {
     const struct jdoc *tags = jdoc_get_typed(listed, "Tags", JDOC_ARRAY);
     /* With EnableTagOverride, others may change the service's tags in the catalog. Keep those tags
@@ -63,7 +63,7 @@ void drift_resync_service_if_changed(struct agent_entry *e, const struct jdoc *l
         buf_span(&e->kept_tags, jdoc_serialize(tags, &e->agent->sync.arena));
 }
 
-struct consul_definition drift_build_repair_definition(const struct agent_entry *e)
+struct consul_definition agent_drift_build_repair_definition(const struct agent_registration *e)
 {
     struct consul_definition d = e->is;
     const struct jdoc *tags = e->kept_tags.len ? parse(e->agent, buf_all(&e->kept_tags)) : NULL;
@@ -77,7 +77,7 @@ struct consul_definition drift_build_repair_definition(const struct agent_entry 
     return d;
 }
 
-bool drift_health_check_differs(const struct agent_entry *e, const struct jdoc *listed)
+bool agent_drift_health_check_differs(const struct agent_registration *e, const struct jdoc *listed)
 {
     return !listed || !span_equal(jdoc_get_text(listed, "ServiceID"), e->is.service_id) ||
            !span_equal(jdoc_get_text(listed, "Name"), e->is.check.name) ||
@@ -85,7 +85,8 @@ bool drift_health_check_differs(const struct agent_entry *e, const struct jdoc *
            !span_equal(jdoc_get_text(listed, "Type"), e->is.check.type);
 }
 
-bool drift_node_meta_differs(struct agent *a, struct span registration, const struct jdoc *self)
+bool agent_drift_node_meta_differs(struct agent *a, struct span registration,
+                                   const struct jdoc *self)
 {
     return differs(jdoc_get(parse(a, registration), "NodeMeta"), jdoc_get(self, "Meta"));
 }

@@ -12,9 +12,9 @@
 #include "cli/user_file.h"
 #include "io/file/file.h"
 
-struct agent_entry *agent_entry_get_even_if_removed(const struct agent *a,
-                                                    enum consul_definition_kind kind,
-                                                    struct span id)
+struct agent_registration *agent_registration_get_even_if_removed(const struct agent *a,
+                                                                  enum consul_definition_kind kind,
+                                                                  struct span id)
 {
     for (size_t i = 0; i < a->entries.n; i++)
         if (a->entries.items[i]->is.kind == kind && span_equal(a->entries.items[i]->is.id, id))
@@ -22,26 +22,27 @@ struct agent_entry *agent_entry_get_even_if_removed(const struct agent *a,
     return NULL;
 }
 
-struct agent_entry *agent_entry_get(const struct agent *a, enum consul_definition_kind kind,
-                                    struct span id)
+struct agent_registration *agent_registration_get(const struct agent *a,
+                                                  enum consul_definition_kind kind, struct span id)
 {
-    struct agent_entry *e = agent_entry_get_even_if_removed(a, kind, id);
+    struct agent_registration *e = agent_registration_get_even_if_removed(a, kind, id);
     return e && !e->gone ? e : NULL;
 }
 
-bool agent_entry_belongs_to_service(const struct agent_entry *e, struct span service_id)
+bool agent_registration_belongs_to_service(const struct agent_registration *e,
+                                           struct span service_id)
 {
     return !e->gone && e->is.kind != CONSUL_IS_SERVICE && span_equal(e->is.service_id, service_id);
 }
 
-struct span agent_entry_token(const struct agent_entry *e)
+struct span agent_registration_effective_acl_token(const struct agent_registration *e)
 {
     return e->is.token.len ? e->is.token : e->agent->token;
 }
 
-static struct agent_entry *new_entry(struct agent *a)
+static struct agent_registration *new_entry(struct agent *a)
 {
-    struct agent_entry *e = mem_zero(&cli_heap, sizeof(*e));
+    struct agent_registration *e = mem_zero(&cli_heap, sizeof(*e));
     e->agent = a;
     arena_open_small(&e->arena, &cli_heap);
     buf_open(&e->output, &cli_heap);
@@ -52,14 +53,14 @@ static struct agent_entry *new_entry(struct agent *a)
     return e;
 }
 
-void agent_entry_free(struct agent_entry *e)
+void agent_registration_free(struct agent_registration *e)
 {
     struct agent *a = e->agent;
     size_t i = a->entries.n - 1;
     while (a->entries.items[i] != e)
         i--;
     memmove(a->entries.items + i, a->entries.items + i + 1,
-            (--a->entries.n - i) * sizeof(struct agent_entry *));
+            (--a->entries.n - i) * sizeof(struct agent_registration *));
     agent_check_stop(e);
     arena_close(&e->arena);
     buf_close(&e->output);
@@ -68,7 +69,8 @@ void agent_entry_free(struct agent_entry *e)
     mem_free(&cli_heap, e, sizeof(*e));
 }
 
-static bool is_same_active_check(const struct agent_entry *e, const struct consul_definition *d)
+static bool is_same_active_check(const struct agent_registration *e,
+                                 const struct consul_definition *d)
 {
     return e && !e->gone && d->check.target.len && span_equal(e->is.json, d->json);
 }
@@ -76,7 +78,7 @@ static bool is_same_active_check(const struct agent_entry *e, const struct consu
 /* Handles a repeated registration of an unchanged check, without interrupting a probe in progress.
  * Some clients register periodically. If each registration restarted the check, a slow probe would
  * never reach its timeout, and a hung service would never turn critical. */
-static struct agent_entry *renew_check(struct agent_entry *e, bool from_file)
+static struct agent_registration *renew_check(struct agent_registration *e, bool from_file)
 {
     e->from_file = from_file;
     e->unsent = e->status_unsent = true;
@@ -88,7 +90,7 @@ static struct agent_entry *renew_check(struct agent_entry *e, bool from_file)
     return e;
 }
 
-static void inherit_results(struct agent_entry *e, const struct agent_entry *old)
+static void inherit_results(struct agent_registration *e, const struct agent_registration *old)
 {
     if (!old || old->gone)
         return;
@@ -100,13 +102,13 @@ static void inherit_results(struct agent_entry *e, const struct agent_entry *old
     }
 }
 
-struct agent_entry *agent_entry_put(struct agent *a, const struct consul_definition *d,
-                                    bool from_file)
+struct agent_registration *agent_registration_put(struct agent *a,
+                                                  const struct consul_definition *d, bool from_file)
 {
-    struct agent_entry *old = agent_entry_get_even_if_removed(a, d->kind, d->id);
+    struct agent_registration *old = agent_registration_get_even_if_removed(a, d->kind, d->id);
     if (is_same_active_check(old, d))
         return renew_check(old, from_file);
-    struct agent_entry *e = new_entry(a);
+    struct agent_registration *e = new_entry(a);
     consul_copy_definition(d, &e->arena, &e->is);
     e->from_file = from_file;
     e->unsent = true;
@@ -119,7 +121,7 @@ struct agent_entry *agent_entry_put(struct agent *a, const struct consul_definit
      * file, do not queue the maintenance here: the next comparison with the catalog handles it. */
     bool renamed = old && !span_equal(old->is.service.name, e->is.service.name);
     for (size_t i = 0; renamed && i < a->entries.n; i++)
-        if (agent_entry_belongs_to_service(a->entries.items[i], e->is.id) &&
+        if (agent_registration_belongs_to_service(a->entries.items[i], e->is.id) &&
             !(from_file && a->entries.items[i]->is.kind == CONSUL_IS_MAINTENANCE))
             a->entries.items[i]->unsent = true;
     a->sync.renamed = a->sync.renamed || (renamed && from_file);
@@ -127,13 +129,13 @@ struct agent_entry *agent_entry_put(struct agent *a, const struct consul_definit
         e->former_token =
             arena_copy(&e->arena, old->former_token.len ? old->former_token : old->is.token);
     if (old)
-        agent_entry_free(old);
+        agent_registration_free(old);
     if (d->kind == CONSUL_IS_CHECK)
         agent_check_start(e);
     return e;
 }
 
-void agent_entry_remove(struct agent_entry *e)
+void agent_registration_remove(struct agent_registration *e)
 {
     struct agent *a = e->agent;
     agent_check_stop(e);
@@ -143,18 +145,18 @@ void agent_entry_remove(struct agent_entry *e)
     e->gone = true;
     e->refused = false;
     for (size_t i = a->entries.n; e->is.kind == CONSUL_IS_SERVICE && i-- > 0;)
-        if (agent_entry_belongs_to_service(a->entries.items[i], e->is.id))
-            agent_entry_free(a->entries.items[i]);
+        if (agent_registration_belongs_to_service(a->entries.items[i], e->is.id))
+            agent_registration_free(a->entries.items[i]);
     agent_sync_wake(a);
 }
 
-void agent_deregister_catalog_only_entry(struct agent *a, enum consul_definition_kind kind,
-                                         struct span id, struct span token)
+void agent_queue_deregistration_from_catalog(struct agent *a, enum consul_definition_kind kind,
+                                             struct span id, struct span token)
 {
-    if (!id.len || agent_entry_get_even_if_removed(a, kind, id) ||
+    if (!id.len || agent_registration_get_even_if_removed(a, kind, id) ||
         a->entries.n >= 2 * (size_t)CONSUL_DEFINITIONS_MAX)
         return;
-    struct agent_entry *e = new_entry(a);
+    struct agent_registration *e = new_entry(a);
     e->is = (struct consul_definition){ .kind = kind, .id = arena_copy(&e->arena, id) };
     e->is.token = arena_copy(&e->arena, token);
     e->gone = e->foreign = true;
@@ -291,10 +293,11 @@ static bool read_folders(struct loading *l)
     return true;
 }
 
-static struct agent_entry *find_obsolete(const struct loading *l, enum consul_definition_kind kind)
+static struct agent_registration *find_obsolete(const struct loading *l,
+                                                enum consul_definition_kind kind)
 {
     for (size_t i = 0; i < l->agent->entries.n; i++) {
-        struct agent_entry *e = l->agent->entries.items[i];
+        struct agent_registration *e = l->agent->entries.items[i];
         if (e->from_file && !e->gone && e->is.kind == kind && !find_loaded(l, kind, e->is.id))
             return e;
     }
@@ -303,15 +306,15 @@ static struct agent_entry *find_obsolete(const struct loading *l, enum consul_de
 
 static void apply(const struct loading *l)
 {
-    struct agent_entry *e;
+    struct agent_registration *e;
     for (size_t i = 0; i < l->all.n; i++) {
         const struct consul_definition *d = l->all.items[i].is;
-        e = agent_entry_get(l->agent, d->kind, d->id);
+        e = agent_registration_get(l->agent, d->kind, d->id);
         if (!e || !e->from_file || !span_equal(e->is.json, d->json))
-            agent_entry_put(l->agent, d, true);
+            agent_registration_put(l->agent, d, true);
     }
     while ((e = find_obsolete(l, CONSUL_IS_SERVICE)) || (e = find_obsolete(l, CONSUL_IS_CHECK)))
-        agent_entry_remove(e);
+        agent_registration_remove(e);
 }
 
 bool agent_load_definition_files(struct agent *a, struct span *why, struct arena *arena)
@@ -328,7 +331,7 @@ bool agent_load_definition_files(struct agent *a, struct span *why, struct arena
 
 /* ---- failed TTL checks, which must not return to a better initial status at a restart ---- */
 
-static bool is_ttl_check(const struct agent_entry *e)
+static bool is_ttl_check(const struct agent_registration *e)
 {
     return !e->gone && e->is.kind == CONSUL_IS_CHECK && !e->is.check.target.len;
 }
@@ -336,7 +339,7 @@ static bool is_ttl_check(const struct agent_entry *e)
 /* Formats the line "STATUS ID\n" with which a failing TTL check is saved. The ID is percent-encoded
  * and so has no space or newline. A substring search for one line therefore cannot match a part of
  * another. */
-static struct span failure_line(const struct agent_entry *e, enum catalog_status status,
+static struct span failure_line(const struct agent_registration *e, enum catalog_status status,
                                 struct arena *arena)
 {
     struct buf b;
@@ -368,7 +371,7 @@ static void restore_failures(struct agent *a, struct arena *arena)
 {
     struct span text = read_failures(a, arena);
     for (size_t i = 0; i < a->entries.n; i++) {
-        struct agent_entry *e = a->entries.items[i];
+        struct agent_registration *e = a->entries.items[i];
         for (enum catalog_status s = CATALOG_CRITICAL; is_ttl_check(e) && s > e->status; s--) {
             struct span line = failure_line(e, s, arena);
             if (memmem(text.data, text.len, line.data, line.len))
@@ -387,7 +390,7 @@ void agent_save_failing_ttl_checks(struct agent *a)
     arena_open_small(&arena, &cli_heap);
     buf_open(&b, &cli_heap);
     for (size_t i = 0; i < a->entries.n; i++) {
-        const struct agent_entry *e = a->entries.items[i];
+        const struct agent_registration *e = a->entries.items[i];
         if (is_ttl_check(e) && e->status > e->is.check.initial)
             buf_span(&b, failure_line(e, e->status, &arena));
     }
@@ -417,10 +420,10 @@ bool agent_load_saved_registrations(struct agent *a)
                   a->saved_path, SPAN_ARG(found.why));
     for (size_t i = 0; ok && i < found.n; i++) {
         const struct consul_definition *d = &found.items[i];
-        if (!agent_entry_get(a, d->kind, d->id) &&
-            (!d->service_id.len || agent_entry_get(a, CONSUL_IS_SERVICE, d->service_id)) &&
+        if (!agent_registration_get(a, d->kind, d->id) &&
+            (!d->service_id.len || agent_registration_get(a, CONSUL_IS_SERVICE, d->service_id)) &&
             (d->kind != CONSUL_IS_CHECK || !agent_check_validate(a, d, false)))
-            agent_entry_put(a, d, false)->unsent = d->kind != CONSUL_IS_MAINTENANCE;
+            agent_registration_put(a, d, false)->unsent = d->kind != CONSUL_IS_MAINTENANCE;
     }
     restore_failures(a, &arena);
     arena_close(&arena);

@@ -17,7 +17,7 @@ struct member_connection {
     struct agent *agent;
     struct member_connection *next, **place;
     size_t server;
-    struct agent_link *link;
+    struct agent_conn *link;
     struct buf in;
     struct exchange *exchange; /* NULL while it is idle */
     bool reused;
@@ -39,7 +39,7 @@ static void close_connection(void *context)
     if (c->next)
         c->next->place = c->place;
     loop_timer_clear(c->agent->loop, &c->idle);
-    agent_link_close(c->link);
+    agent_conn_close(c->link);
     buf_close(&c->in);
     mem_free(&cli_heap, c, sizeof(*c));
 }
@@ -98,7 +98,7 @@ static void fail(struct exchange *x, const char *why, bool stale)
     /* Close with a TCP reset, which discards unsent data. Otherwise the kernel could deliver this
      * write when a partition heals, after the agent's later writes. */
     if (x == &a->sync.exchange)
-        agent_link_reset_on_close(x->connection->link);
+        agent_conn_enable_tcp_reset_on_close(x->connection->link);
     close_connection(x->connection);
     if (!stale) {
         x->abandoned = x->sent;
@@ -180,7 +180,7 @@ static void send_request(struct exchange *x)
         buf_format(&b, "&wait=%lldms", (long long)(left_ms > 0 ? left_ms : 1));
     buf_format(&b, " HTTP/1.1\r\nhost: %s\r\n", server);
     buf_span(&b, span_from(request, line));
-    agent_link_send(x->connection->link, buf_all(&b));
+    agent_conn_send(x->connection->link, buf_all(&b));
     buf_close(&b);
     x->sent = true;
     agent_set_timer(x->agent, &x->timer, x->timeout_ms, on_timeout, x);
@@ -310,8 +310,8 @@ static struct member_connection *open_connection(struct agent *a, size_t server)
         c->next->place = &c->next;
     a->connections = c;
     buf_open(&c->in, &cli_heap);
-    struct link_options o = { s->address, .tls = s->tls ? a->tls : NULL, .to_member = true };
-    c->link = agent_link_open(a, &o, on_event, c);
+    struct agent_conn_options o = { s->address, .tls = s->tls ? a->tls : NULL, .to_member = true };
+    c->link = agent_conn_open(a, &o, on_event, c);
     return c;
 }
 

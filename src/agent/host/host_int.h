@@ -34,8 +34,8 @@ struct agent;
 
 /* ---- link.c: a connection to a host name or an address ---- */
 
-struct agent_link;
-struct link_options {
+struct agent_conn;
+struct agent_conn_options {
     struct tcp_address address;
     struct tls_context *tls; /* NULL for plaintext */
     struct span tls_name;    /* the TLS server name; if empty, the host of the address is used */
@@ -47,11 +47,11 @@ struct link_options {
 
 /* Starts connecting to a host, trying each of its addresses in turn. `callback` receives the
  * connection events that io/dial defines. */
-struct agent_link *agent_link_open(struct agent *a, const struct link_options *o,
+struct agent_conn *agent_conn_open(struct agent *a, const struct agent_conn_options *o,
                                    dial_callback *callback, void *context);
-void agent_link_send(struct agent_link *l, struct span bytes);
-void agent_link_reset_on_close(struct agent_link *l);
-void agent_link_close(struct agent_link *l);
+void agent_conn_send(struct agent_conn *l, struct span bytes);
+void agent_conn_enable_tcp_reset_on_close(struct agent_conn *l);
+void agent_conn_close(struct agent_conn *l);
 
 /* ---- exchange.c: an HTTP request to any member ---- */
 
@@ -175,13 +175,14 @@ void agent_respond_from_local_state(struct agent *a, const struct consul_call *c
                                     struct span members_answer, struct span readable, bool current,
                                     struct arena *arena, struct http_answer *out);
 /* Returns the header line that asks a member which entries the token may read. */
-struct span agent_build_acl_query_header(const struct agent *a, const struct consul_call *c,
-                                         struct span token, struct arena *arena);
-bool agent_token_owns_all_entries(const struct agent *a, struct span token);
+struct span agent_build_read_permission_query_header(const struct agent *a,
+                                                     const struct consul_call *c, struct span token,
+                                                     struct arena *arena);
+bool agent_token_owns_all_registrations(const struct agent *a, struct span token);
 
 /* ---- entry.c: the node's services, checks and maintenance marks ---- */
 
-struct agent_entry {
+struct agent_registration {
     struct agent *agent;
     struct arena arena;
     struct consul_definition is;
@@ -225,26 +226,27 @@ struct agent_entry {
     struct check_run *run;
 };
 
-/* Like agent_entry_get, but also finds a removed entry whose removal has yet to be sent. */
-struct agent_entry *agent_entry_get_even_if_removed(const struct agent *a,
-                                                    enum consul_definition_kind kind,
-                                                    struct span id);
-struct agent_entry *agent_entry_get(const struct agent *a, enum consul_definition_kind kind,
-                                    struct span id);
+/* Like agent_registration_get, but also finds a removed entry whose removal has yet to be sent. */
+struct agent_registration *agent_registration_get_even_if_removed(const struct agent *a,
+                                                                  enum consul_definition_kind kind,
+                                                                  struct span id);
+struct agent_registration *agent_registration_get(const struct agent *a,
+                                                  enum consul_definition_kind kind, struct span id);
 /* Adds or replaces an entry, and queues it for sending to the cluster. A replaced check keeps its
  * status. */
-struct agent_entry *agent_entry_put(struct agent *a, const struct consul_definition *d,
-                                    bool from_file);
+struct agent_registration *
+agent_registration_put(struct agent *a, const struct consul_definition *d, bool from_file);
 /* Marks the entry as removed. For a service, also frees its checks and its maintenance entry. */
-void agent_entry_remove(struct agent_entry *e);
+void agent_registration_remove(struct agent_registration *e);
 /* Queues the deregistration of a service or check that the cluster has and the agent does not. It
  * uses `token`, or the agent's token if that is empty. */
-void agent_deregister_catalog_only_entry(struct agent *a, enum consul_definition_kind kind,
-                                         struct span id, struct span token);
-void agent_entry_free(struct agent_entry *e);
-bool agent_entry_belongs_to_service(const struct agent_entry *e, struct span service_id);
+void agent_queue_deregistration_from_catalog(struct agent *a, enum consul_definition_kind kind,
+                                             struct span id, struct span token);
+void agent_registration_free(struct agent_registration *e);
+bool agent_registration_belongs_to_service(const struct agent_registration *e,
+                                           struct span service_id);
 /* Returns the entry's token, or the agent's token if the entry has none. */
-struct span agent_entry_token(const struct agent_entry *e);
+struct span agent_registration_effective_acl_token(const struct agent_registration *e);
 /* Loads the agent's service and check definition files. On failure, changes nothing and sets
  * *why. */
 bool agent_load_definition_files(struct agent *a, struct span *why, struct arena *arena);
@@ -261,12 +263,13 @@ bool agent_read_file(const char *path, struct arena *arena, struct span *out);
 struct jdoc;
 /* Returns the maintenance entry (the "mark") of a service, or of the node if the ID is empty.
  * Returns NULL if there is none. */
-struct agent_entry *maintenance_find_entry(const struct agent *a, struct span service_id);
+struct agent_registration *maintenance_find_registration(const struct agent *a,
+                                                         struct span service_id);
 /* True if the agent knows that the cluster has this node, or one of its services, in
  * maintenance. */
-bool maintenance_any_active_in_cluster(const struct agent *a);
+bool maintenance_catalog_has_any_for_this_node(const struct agent *a);
 /* Compares the agent's maintenance entries with a response to health/node. Call
- * maintenance_sync_missing_in_catalog afterwards. */
+ * maintenance_reconcile_agent_only_services afterwards. */
 void maintenance_reconcile_node(struct agent *a, const struct http1_response *r,
                                 const struct jdoc *checks);
 /* True if the response shows that the cluster was restored from a backup since the agent last
@@ -278,7 +281,7 @@ bool maintenance_detect_cluster_restore(const struct agent *a, const struct http
  *
  * `services` is the cluster's list of this node's services; pass NULL if none is missing. A service
  * is skipped if the agent has yet to read it from the cluster with the service's own ACL token. */
-void maintenance_sync_missing_in_catalog(struct agent *a, const struct jdoc *services);
+void maintenance_reconcile_agent_only_services(struct agent *a, const struct jdoc *services);
 /* Compares a service's maintenance with a response to agent/checks that was requested with the
  * service's own token. */
 void maintenance_reconcile_service(struct agent *a, struct span service_id,
@@ -298,23 +301,26 @@ void maintenance_on_service_rename(struct agent *a, struct span service_id);
 /* ---- drift.c: comparing with the catalog; `listed` is NULL if the catalog lacks the entry ---- */
 
 /* Queues the service for sending if `listed`, the catalog's copy, differs from its definition. */
-void drift_resync_service_if_changed(struct agent_entry *e, const struct jdoc *listed);
+void agent_drift_resync_service_if_changed(struct agent_registration *e, const struct jdoc *listed);
 /* Returns the service definition to send to the cluster. It keeps any tags that were changed in the
  * catalog under EnableTagOverride (e->kept_tags). The result may point into sync.arena. */
-struct consul_definition drift_build_repair_definition(const struct agent_entry *e);
-bool drift_health_check_differs(const struct agent_entry *e, const struct jdoc *listed);
+struct consul_definition agent_drift_build_repair_definition(const struct agent_registration *e);
+bool agent_drift_health_check_differs(const struct agent_registration *e,
+                                      const struct jdoc *listed);
 /* True if the node's metadata differs between `registration`, the agent's body for
  * catalog/register, and `self`, a member's response to agent/self. */
-bool drift_node_meta_differs(struct agent *a, struct span registration, const struct jdoc *self);
+bool agent_drift_node_meta_differs(struct agent *a, struct span registration,
+                                   const struct jdoc *self);
 
 /* ---- check.c ---- */
 
 /* Returns why the agent cannot run the check, or NULL. */
 const char *agent_check_validate(const struct agent *a, const struct consul_definition *d,
                                  bool from_file);
-void agent_check_start(struct agent_entry *e);
-void agent_check_stop(struct agent_entry *e);
-void agent_check_report_ttl(struct agent_entry *e, enum catalog_status status, struct span output);
+void agent_check_start(struct agent_registration *e);
+void agent_check_stop(struct agent_registration *e);
+void agent_check_report_ttl(struct agent_registration *e, enum catalog_status status,
+                            struct span output);
 /* Deregisters the services that have been critical for longer than their
  * DeregisterCriticalServiceAfter. */
 void agent_reap_critical_services(struct agent *a);
@@ -416,26 +422,26 @@ void agent_sync_start(struct agent *a);
 void agent_sync_close(struct agent *a);
 void agent_sync_wake(struct agent *a); /* Call when there may be something to send. */
 /* Sends the pending change of an entry. No other request may be in progress. */
-void agent_sync_send_entry(struct agent_entry *e);
+void agent_sync_send_registration(struct agent_registration *e);
 void agent_schedule_anti_entropy(struct agent *a, int64_t ms);
 /* Starts comparing the agent's entries with the catalog. Clients' writes wait until the differences
  * are repaired. No request may be in flight. */
 void agent_pause_writes_and_resync(struct agent *a);
 /* Sends a request to a member on behalf of this node. `path` is relative to /v1/. The arguments may
  * point into a->sync.arena. */
-void agent_sync_send(struct agent *a, const char *method, struct span path, struct span token,
-                     struct span body,
-                     void (*done)(struct exchange *x, const struct http1_response *r));
+void agent_sync_send_request(struct agent *a, const char *method, struct span path,
+                             struct span token, struct span body,
+                             void (*done)(struct exchange *x, const struct http1_response *r));
 /* Returns `prefix` followed by the escaped ID. */
-struct span agent_sync_build_path(struct agent *a, const char *prefix, struct span id);
-struct span agent_sync_maintenance_path(struct agent *a, struct span service_id, bool on,
-                                        struct span reason);
+struct span agent_sync_build_url_path(struct agent *a, const char *prefix, struct span id);
+struct span agent_sync_build_maintenance_url_path(struct agent *a, struct span service_id, bool on,
+                                                  struct span reason);
 struct span agent_encode_check_update(struct agent *a, enum catalog_status status,
                                       struct span output);
 
 /* ---- write.c: clients' writes to /v1/agent/, which count once a member has allowed them ---- */
 
-bool agent_is_local_write(const struct consul_call *call);
+bool agent_is_service_or_check_write(const struct consul_call *call);
 void agent_submit_write(struct agent_client *c, const struct http_request *http, struct span token);
 void agent_start_next_write(struct agent *a);
 /* True if the response says that the member does not know the service or check. */
@@ -485,7 +491,7 @@ struct agent {
     struct client_write *writes;
     size_t n_clients, n_queries, n_writes;
 
-    VEC(struct agent_entry *) entries;
+    VEC(struct agent_registration *) entries;
     struct agent_sync sync;
     struct agent_cache cache;
     struct agent_metrics metrics;

@@ -39,7 +39,7 @@ static void respond(struct agent_client *c, int status, const struct http_header
 void agent_respond_text(struct agent_client *c, int status, struct span text)
 {
     struct http_answer a;
-    consul_text_response(status, text, &a);
+    consul_build_text_response(status, text, &a);
     respond(c, status, a.headers, a.header_count, text);
 }
 
@@ -220,7 +220,7 @@ static bool adapt_index(struct api_request *q, struct span *text, uint64_t *inde
     if (q->call.kind == CONSUL_STATE)
         *index = consul_keep_index_monotonic(*index, q->call.index);
     *text = arena_format_span(&q->arena, "%llu", (unsigned long long)*index);
-    return !consul_index_is_behind_client(*index, q->call.index);
+    return !consul_client_has_seen_newer_index(*index, q->call.index);
 }
 
 /* Updates the staleness header of a cached response. *text holds the milliseconds of lag that the
@@ -283,7 +283,7 @@ static bool respond_without_member(struct api_request *q)
 {
     if (respond_from_cache(q))
         return true;
-    if (!q->local || !agent_token_owns_all_entries(q->client->agent, q->token))
+    if (!q->local || !agent_token_owns_all_registrations(q->client->agent, q->token))
         return false;
     respond_locally(q, SPAN_NONE, SPAN_NONE, false);
     return true;
@@ -315,9 +315,9 @@ static void on_response(struct exchange *x, const struct http1_response *r)
 static void send_to_member(struct api_request *q)
 {
     const struct http_request *http = &q->http;
-    struct span readable =
-        q->local ? agent_build_acl_query_header(q->client->agent, &q->call, q->token, &q->arena)
-                 : SPAN_NONE;
+    struct span readable = q->local ? agent_build_read_permission_query_header(
+                                          q->client->agent, &q->call, q->token, &q->arena)
+                                    : SPAN_NONE;
     agent_upstream_send_request(
         q->client->agent, &q->exchange, http->method,
         ARENA_JOIN(&q->arena, http->path, http->query.len ? SPAN("?") : SPAN_NONE, http->query),
@@ -458,7 +458,7 @@ static enum err check_access(const struct api_request *q)
     struct gateway_access access = { .cors = "", .hosts = option_text_or(o, "host-whitelist", "") };
     struct http_header cors[GATEWAY_CORS_HEADERS];
     size_t n;
-    if (agent_is_local_write(&q->call) && !gateway_same_place(&q->http, false))
+    if (agent_is_service_or_check_write(&q->call) && !gateway_same_place(&q->http, false))
         /* Reject cross-site writes whatever their method. Some Consul routes write on GET, so a
          * link on another site could trigger them. */
         return ERR_ORIGIN;
@@ -470,7 +470,7 @@ static void handle(struct api_request *q)
     struct agent_client *c = q->client;
     struct http_answer refusal;
     bool understood = consul_parse_route_and_query(&q->http, &q->arena, &q->call, &refusal);
-    bool writes = agent_is_local_write(&q->call);
+    bool writes = agent_is_service_or_check_write(&q->call);
     enum err access = check_access(q);
     q->token = token_of(q);
     if (access != ERR_OK) {

@@ -8,13 +8,13 @@ struct lookup {
     struct job job;
     /* The connection attempt that waits for this lookup; NULL once it is closed. Only the event
      * loop's thread uses this field. */
-    struct agent_link *link;
+    struct agent_conn *link;
     struct tcp_address name, found[ADDRESSES_MAX];
     size_t n;
     char why[TCP_WHY_MAX];
 };
 
-struct agent_link {
+struct agent_conn {
     struct agent *agent;
     dial_callback *callback;
     void *context;
@@ -32,7 +32,7 @@ static void on_event(void *context, const struct dial_event *event);
 
 static void try_next(void *context)
 {
-    struct agent_link *l = context;
+    struct agent_conn *l = context;
     struct lookup *k = l->lookup;
     bool refused = false;
     while (!l->dial && l->next < k->n) {
@@ -48,7 +48,7 @@ static void try_next(void *context)
 
 static void on_event(void *context, const struct dial_event *event)
 {
-    struct agent_link *l = context;
+    struct agent_conn *l = context;
     if (event->state >= DIAL_REFUSED && !l->open && !event->reached && l->next < l->lookup->n) {
         dial_close(l->dial);
         l->dial = NULL;
@@ -76,15 +76,15 @@ static void looked_up(struct job *job)
     try_next(k->link);
 }
 
-struct agent_link *agent_link_open(struct agent *a, const struct link_options *o,
+struct agent_conn *agent_conn_open(struct agent *a, const struct agent_conn_options *o,
                                    dial_callback *callback, void *context)
 {
-    struct agent_link *l = mem_zero(&cli_heap, sizeof(*l));
+    struct agent_conn *l = mem_zero(&cli_heap, sizeof(*l));
     struct lookup *k = mem_zero(&cli_heap, sizeof(*k));
     struct span name = o->tls_name.len ? o->tls_name : span_text(o->address.host);
     struct worker *worker = a->lookups[o->to_member];
     struct catalog_address ip;
-    *l = (struct agent_link){ .agent = a,
+    *l = (struct agent_conn){ .agent = a,
                               .callback = callback,
                               .context = context,
                               .tls = o->tls,
@@ -107,18 +107,18 @@ struct agent_link *agent_link_open(struct agent *a, const struct link_options *o
     return l;
 }
 
-void agent_link_send(struct agent_link *l, struct span bytes)
+void agent_conn_send(struct agent_conn *l, struct span bytes)
 {
     dial_send(l->dial, bytes);
 }
 
-void agent_link_reset_on_close(struct agent_link *l)
+void agent_conn_enable_tcp_reset_on_close(struct agent_conn *l)
 {
     if (l->dial)
-        dial_reset_on_close(l->dial);
+        dial_enable_tcp_reset_on_close(l->dial);
 }
 
-void agent_link_close(struct agent_link *l)
+void agent_conn_close(struct agent_conn *l)
 {
     loop_timer_clear(l->agent->loop, &l->start);
     if (l->dial)

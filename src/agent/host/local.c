@@ -19,12 +19,12 @@ struct local_read {
 
 /* True if `token` is the one with which the entry was registered. That token may always read the
  * entry. */
-static bool is_owned(const struct agent_entry *e, struct span token)
+static bool is_owned(const struct agent_registration *e, struct span token)
 {
-    return span_equal(token, agent_entry_token(e));
+    return span_equal(token, agent_registration_effective_acl_token(e));
 }
 
-bool agent_token_owns_all_entries(const struct agent *a, struct span token)
+bool agent_token_owns_all_registrations(const struct agent *a, struct span token)
 {
     for (size_t i = 0; i < a->entries.n; i++)
         if (!a->entries.items[i]->gone && !is_owned(a->entries.items[i], token))
@@ -36,7 +36,7 @@ bool agent_token_owns_all_entries(const struct agent *a, struct span token)
 
 #define NODE_ITEM "/,"
 
-static struct span item_of(const struct agent_entry *service, struct arena *arena)
+static struct span item_of(const struct agent_registration *service, struct arena *arena)
 {
     struct buf b;
     buf_open(&b, &cli_heap);
@@ -50,22 +50,23 @@ static struct span item_of(const struct agent_entry *service, struct arena *aren
 /* Returns a service's priority in CONSUL_READABLE_HEADER, the header in which the agent asks a
  * member which services the caller may read. The header's size is limited, so lower ranks are
  * listed first. The service that the request names has rank 0. */
-static int rank_of(const struct agent_entry *e, const struct consul_call *c)
+static int rank_of(const struct agent_registration *e, const struct consul_call *c)
 {
     if (span_equal(c->name, e->is.id) || span_equal(c->name, e->is.service.name))
         return 0;
     return e->unsent || e->complained ? 1 : e->seen ? 3 : 2;
 }
 
-struct span agent_build_acl_query_header(const struct agent *a, const struct consul_call *c,
-                                         struct span token, struct arena *arena)
+struct span agent_build_read_permission_query_header(const struct agent *a,
+                                                     const struct consul_call *c, struct span token,
+                                                     struct arena *arena)
 {
     struct buf b;
     buf_open(&b, &cli_heap);
     buf_text(&b, CONSUL_READABLE_HEADER ": " NODE_ITEM);
     for (int rank = 0; rank <= 3; rank++) {
         for (size_t i = 0; i < a->entries.n; i++) {
-            const struct agent_entry *e = a->entries.items[i];
+            const struct agent_registration *e = a->entries.items[i];
             if (e->gone || e->is.kind != CONSUL_IS_SERVICE || is_owned(e, token) ||
                 rank_of(e, c) != rank)
                 continue;
@@ -92,7 +93,7 @@ static void add_entries(struct local_read *l, struct span token, struct span rea
 {
     l->node_visible = is_readable(readable, SPAN(NODE_ITEM));
     for (size_t i = 0; i < l->agent->entries.n; i++) {
-        const struct agent_entry *e = l->agent->entries.items[i];
+        const struct agent_registration *e = l->agent->entries.items[i];
         struct consul_host_item item = { &e->is, e->status, buf_all(&e->output),
                                          is_owned(e, token) };
         if (e->is.kind == CONSUL_IS_SERVICE && !item.visible)
@@ -151,8 +152,8 @@ static void take_check(struct local_read *l, const struct jdoc *listed)
         !l->current || find(l, CONSUL_IS_MAINTENANCE, id))
         return;
     struct consul_definition *mark = ARENA_NEW(l->arena, struct consul_definition);
-    consul_build_maintenance_entry(service_id, jdoc_get_text(listed, "Notes"), SPAN_NONE, l->arena,
-                                   mark);
+    consul_build_maintenance_definition(service_id, jdoc_get_text(listed, "Notes"), SPAN_NONE,
+                                        l->arena, mark);
     VEC_PUSH(&l->items, &cli_heap,
              ((struct consul_host_item){ .is = mark, .status = CATALOG_MAINTENANCE }));
 }
@@ -215,7 +216,7 @@ void agent_respond_from_local_state(struct agent *a, const struct consul_call *c
                                 l.items.n };
     buf_open(&body, &cli_heap);
     buf_open(&pretty, &cli_heap);
-    consul_write_agent_local_response(c, &host, &body, arena, out);
+    consul_build_agent_local_read_response(c, &host, &body, arena, out);
     if (c->pretty && span_is(out->headers[0].value, "application/json"))
         consul_indent_json(out->body, &pretty);
     out->body = arena_copy(arena, pretty.len ? buf_all(&pretty) : out->body);

@@ -19,17 +19,19 @@
 
 enum { LATE_WRITE_MS = 60000 };
 
-struct agent_entry *maintenance_find_entry(const struct agent *a, struct span service_id)
+struct agent_registration *maintenance_find_registration(const struct agent *a,
+                                                         struct span service_id)
 {
     for (size_t i = 0; i < a->entries.n; i++) {
-        struct agent_entry *e = a->entries.items[i];
-        if (e->is.kind == CONSUL_IS_MAINTENANCE && agent_entry_belongs_to_service(e, service_id))
+        struct agent_registration *e = a->entries.items[i];
+        if (e->is.kind == CONSUL_IS_MAINTENANCE &&
+            agent_registration_belongs_to_service(e, service_id))
             return e;
     }
     return NULL;
 }
 
-bool maintenance_any_active_in_cluster(const struct agent *a)
+bool maintenance_catalog_has_any_for_this_node(const struct agent *a)
 {
     for (size_t i = 0; i < a->entries.n; i++)
         if (a->entries.items[i]->is.kind == CONSUL_IS_MAINTENANCE && !a->entries.items[i]->unsent)
@@ -74,7 +76,7 @@ void maintenance_on_client_write(struct agent *a, const struct consul_definition
 
 void maintenance_on_provisional_disable(struct agent *a, struct span service_id)
 {
-    const struct agent_entry *mark = maintenance_find_entry(a, service_id);
+    const struct agent_registration *mark = maintenance_find_registration(a, service_id);
     if (!mark)
         return;
     struct late_write *w = add_late_write(a, &mark->is, true);
@@ -114,12 +116,12 @@ static bool take_late_write(struct agent *a, struct span service_id, bool on, st
 /* Handles a maintenance that the agent has on but the cluster has off. If an old, unanswered
  * "disable" request may have been applied late, queues the maintenance to be turned on again.
  * Otherwise frees the agent's copy. */
-static void free_or_resend(struct agent_entry *mark)
+static void free_or_resend(struct agent_registration *mark)
 {
     if (!mark->gone && take_late_write(mark->agent, mark->is.service_id, false, SPAN_NONE, false))
         mark->unsent = true;
     else
-        agent_entry_free(mark);
+        agent_registration_free(mark);
 }
 
 /* Adds the hash of a maintenance check to `seen_marks`, evicting the oldest if the array is full.
@@ -145,13 +147,14 @@ static bool replace_restored_mark(struct agent *a, const struct jdoc *check, str
     uint64_t revision = (uint64_t)jdoc_get_uint(check, "ModifyIndex", 0);
     if (!remember_mark(&a->sync, hash_bytes(reason, hash_bytes(id, revision))) || !a->sync.restored)
         return false;
-    struct agent_entry *mark = agent_entry_get_even_if_removed(a, CONSUL_IS_MAINTENANCE, id);
+    struct agent_registration *mark =
+        agent_registration_get_even_if_removed(a, CONSUL_IS_MAINTENANCE, id);
     if (!mark) {
         struct consul_definition d;
-        consul_build_maintenance_entry(jdoc_get_text(check, "ServiceID"), reason, token,
-                                       &a->sync.arena, &d);
-        mark = agent_entry_put(a, &d, false);
-        agent_entry_remove(mark);
+        consul_build_maintenance_definition(jdoc_get_text(check, "ServiceID"), reason, token,
+                                            &a->sync.arena, &d);
+        mark = agent_registration_put(a, &d, false);
+        agent_registration_remove(mark);
         AGENT_LOG("ending \"%.*s\" again: a restore has brought it back", SPAN_ARG(id));
     }
     mark->unlisted = false;
@@ -166,13 +169,13 @@ static bool end_late_mark(struct agent *a, const struct jdoc *check, struct span
 {
     struct span service_id = jdoc_get_text(check, "ServiceID");
     struct span reason = jdoc_get_text(check, "Notes");
-    struct agent_entry *mark =
-        agent_entry_get_even_if_removed(a, CONSUL_IS_MAINTENANCE, jdoc_get_text(check, "CheckID"));
+    struct agent_registration *mark = agent_registration_get_even_if_removed(
+        a, CONSUL_IS_MAINTENANCE, jdoc_get_text(check, "CheckID"));
     if (!mark && take_late_write(a, service_id, true, reason, renamed)) {
         struct consul_definition d;
-        consul_build_maintenance_entry(service_id, reason, token, &a->sync.arena, &d);
-        mark = agent_entry_put(a, &d, false);
-        agent_entry_remove(mark);
+        consul_build_maintenance_definition(service_id, reason, token, &a->sync.arena, &d);
+        mark = agent_registration_put(a, &d, false);
+        agent_registration_remove(mark);
     }
     if (!mark || !mark->gone || mark->complained || !span_equal(mark->is.check.notes, reason))
         return false;
@@ -184,8 +187,9 @@ static void copy_mark(struct agent *a, const struct jdoc *check)
 {
     struct span service_id = jdoc_get_text(check, "ServiceID");
     struct span reason = jdoc_get_text(check, "Notes");
-    const struct agent_entry *service = agent_entry_get(a, CONSUL_IS_SERVICE, service_id);
-    struct agent_entry *mark = maintenance_find_entry(a, service_id);
+    const struct agent_registration *service =
+        agent_registration_get(a, CONSUL_IS_SERVICE, service_id);
+    struct agent_registration *mark = maintenance_find_registration(a, service_id);
     struct consul_definition d;
     if (!mark && ((service_id.len && !service) || a->entries.n >= CONSUL_DEFINITIONS_MAX))
         return;
@@ -202,8 +206,8 @@ static void copy_mark(struct agent *a, const struct jdoc *check)
      * since. */
     bool resend = renamed && (service->from_file || (mark && mark->unsent));
     if (!mark || !span_equal(mark->is.check.notes, reason)) {
-        consul_build_maintenance_entry(service_id, reason, token, &a->sync.arena, &d);
-        mark = agent_entry_put(a, &d, false);
+        consul_build_maintenance_definition(service_id, reason, token, &a->sync.arena, &d);
+        mark = agent_registration_put(a, &d, false);
     }
     mark->unlisted = false;
     mark->unsent = resend;
@@ -269,7 +273,7 @@ static bool advance_history(struct agent *a, const struct http1_response *r)
 static bool has_pending_marks(const struct agent *a)
 {
     for (size_t i = 0; i < a->entries.n; i++) {
-        const struct agent_entry *e = a->entries.items[i];
+        const struct agent_registration *e = a->entries.items[i];
         if (e->is.kind == CONSUL_IS_MAINTENANCE ? e->unsent : e->list_due && a->sync.restored)
             return true;
     }
@@ -281,7 +285,7 @@ static bool has_pending_marks(const struct agent *a)
  * maintenance changes, so nothing is saved while any of them is pending. */
 static void save_history(struct agent *a)
 {
-    if (!a->saved_path || !(a->sync.n_seen_marks || maintenance_any_active_in_cluster(a)) ||
+    if (!a->saved_path || !(a->sync.n_seen_marks || maintenance_catalog_has_any_for_this_node(a)) ||
         has_pending_marks(a))
         return;
     struct buf text;
@@ -301,7 +305,7 @@ static void save_history(struct agent *a)
 static void free_ended_marks(struct agent *a)
 {
     for (size_t i = a->entries.n; i-- > 0;) {
-        struct agent_entry *e = a->entries.items[i];
+        struct agent_registration *e = a->entries.items[i];
         if (e->unlisted && (e->gone || (!e->is.service_id.len && !e->unsent)))
             free_or_resend(e);
     }
@@ -316,7 +320,7 @@ void maintenance_reconcile_node(struct agent *a, const struct http1_response *r,
     for (uint32_t i = 0; i < checks->n; i++)
         known = known || span_is(jdoc_get_text(&checks->items[i], "CheckID"), CONSUL_HOST_CHECK);
     for (size_t i = 0; i < a->entries.n; i++) {
-        struct agent_entry *e = a->entries.items[i];
+        struct agent_registration *e = a->entries.items[i];
         if (e->is.kind != CONSUL_IS_MAINTENANCE)
             continue;
         e->unsent = e->unsent || !known || restored;
@@ -329,13 +333,14 @@ void maintenance_reconcile_node(struct agent *a, const struct http1_response *r,
     save_history(a);
 }
 
-void maintenance_sync_missing_in_catalog(struct agent *a, const struct jdoc *services)
+void maintenance_reconcile_agent_only_services(struct agent *a, const struct jdoc *services)
 {
     for (size_t i = a->entries.n; i-- > 0;) {
-        struct agent_entry *e = a->entries.items[i];
-        const struct agent_entry *service =
-            e->unlisted && !e->unsent ? agent_entry_get(a, CONSUL_IS_SERVICE, e->is.service_id)
-                                      : NULL;
+        struct agent_registration *e = a->entries.items[i];
+        const struct agent_registration *service =
+            e->unlisted && !e->unsent
+                ? agent_registration_get(a, CONSUL_IS_SERVICE, e->is.service_id)
+                : NULL;
         if (!service || service->list_due)
             continue;
         if (!services || jdoc_member(services, service->is.id))
@@ -349,7 +354,7 @@ void maintenance_sync_missing_in_catalog(struct agent *a, const struct jdoc *ser
 void maintenance_reconcile_service(struct agent *a, struct span service_id,
                                    const struct jdoc *checks)
 {
-    struct agent_entry *mark = maintenance_find_entry(a, service_id);
+    struct agent_registration *mark = maintenance_find_registration(a, service_id);
     const struct jdoc *listed =
         jdoc_member(checks, ARENA_JOIN(&a->sync.arena, SPAN("_service_maintenance:"), service_id));
     if (listed && is_mark(listed))

@@ -47,9 +47,9 @@ void agent_sync_wake(struct agent *a)
 
 /* ---- requests ---- */
 
-void agent_sync_send(struct agent *a, const char *method, struct span path, struct span token,
-                     struct span body,
-                     void (*done)(struct exchange *x, const struct http1_response *r))
+void agent_sync_send_request(struct agent *a, const char *method, struct span path,
+                             struct span token, struct span body,
+                             void (*done)(struct exchange *x, const struct http1_response *r))
 {
     struct agent_sync *s = &a->sync;
     s->exchange = (struct exchange){ .done = done,
@@ -70,7 +70,7 @@ void agent_sync_send(struct agent *a, const char *method, struct span path, stru
                                 ARENA_JOIN(&s->arena, SPAN("/v1/"), path), headers, body);
 }
 
-struct span agent_sync_build_path(struct agent *a, const char *prefix, struct span id)
+struct span agent_sync_build_url_path(struct agent *a, const char *prefix, struct span id)
 {
     struct buf b;
     buf_open(&b, &cli_heap);
@@ -79,25 +79,26 @@ struct span agent_sync_build_path(struct agent *a, const char *prefix, struct sp
     return arena_take(&a->sync.arena, &b);
 }
 
-struct span agent_sync_maintenance_path(struct agent *a, struct span service_id, bool on,
-                                        struct span reason)
+struct span agent_sync_build_maintenance_url_path(struct agent *a, struct span service_id, bool on,
+                                                  struct span reason)
 {
     return ARENA_JOIN(
         &a->sync.arena,
-        agent_sync_build_path(
+        agent_sync_build_url_path(
             a, service_id.len ? "agent/service/maintenance/" : "agent/maintenance", service_id),
-        agent_sync_build_path(a, on ? "?enable=true&reason=" : "?enable=false&reason=", reason));
+        agent_sync_build_url_path(a,
+                                  on ? "?enable=true&reason=" : "?enable=false&reason=", reason));
 }
 
 static struct jsonw *begin_body(struct agent *a)
 {
-    return http_json_begin(&a->sync.arena);
+    return http_begin_json_response(&a->sync.arena);
 }
 
 static struct span end_body(struct agent *a, struct jsonw *w)
 {
     struct http_answer holder;
-    http_json_end(w, 200, &a->sync.arena, &holder);
+    http_finish_json_response(w, 200, &a->sync.arena, &holder);
     return holder.body;
 }
 
@@ -281,7 +282,7 @@ static const char *read_self(struct agent *a, const struct jdoc *self)
     a->sync.node_unsent = a->sync.node_unsent || !alive;
     if (!alive)
         a->sync.old_address = hash_bytes(address, 0);
-    if (same && drift_node_meta_differs(a, node_body(a, true), self))
+    if (same && agent_drift_node_meta_differs(a, node_body(a, true), self))
         a->sync.record_unsent = true;
     if (same || !alive)
         return NULL;
@@ -331,9 +332,9 @@ static const char *lock_node(struct agent *a, const struct jdoc *members)
            "--node-name";
 }
 
-static void compare_check(struct agent_entry *e, const struct jdoc *listed)
+static void compare_check(struct agent_registration *e, const struct jdoc *listed)
 {
-    e->unsent = e->unsent || drift_health_check_differs(e, listed);
+    e->unsent = e->unsent || agent_drift_health_check_differs(e, listed);
     e->status_unsent = e->status_unsent ||
                        loop_now_ms(e->agent->loop) - e->sent_ms > STATUS_REPEAT_MS ||
                        !span_is(jdoc_get_text(listed, "Status"), catalog_status_text(e->status)) ||
@@ -344,47 +345,47 @@ static void compare_check(struct agent_entry *e, const struct jdoc *listed)
  * of the check's service, because the agent's token may lack the permission. */
 static void remove_foreign_check(struct agent *a, const struct jdoc *listed)
 {
-    const struct agent_entry *service =
-        agent_entry_get(a, CONSUL_IS_SERVICE, jdoc_get_text(listed, "ServiceID"));
+    const struct agent_registration *service =
+        agent_registration_get(a, CONSUL_IS_SERVICE, jdoc_get_text(listed, "ServiceID"));
     if (!span_is(jdoc_get_text(listed, "Type"), "maintenance"))
-        agent_deregister_catalog_only_entry(a, CONSUL_IS_CHECK, listed->name,
-                                            service ? service->is.token : SPAN_NONE);
+        agent_queue_deregistration_from_catalog(a, CONSUL_IS_CHECK, listed->name,
+                                                service ? service->is.token : SPAN_NONE);
 }
 
 /* Returns true if `e` cannot be compared with the catalog yet. A service that is missing from the
  * catalog's list (`listed` is NULL) may only be hidden from the agent's token. If it has its own
  * token, the service and its checks are compared after a second read with that token. */
-static bool defer_comparison(struct agent_entry *e, const struct jdoc *listed)
+static bool defer_comparison(struct agent_registration *e, const struct jdoc *listed)
 {
     if (e->is.kind == CONSUL_IS_SERVICE) {
         e->seen = listed != NULL;
         e->list_due = !listed && e->is.token.len ? LIST_SERVICE : LIST_NOTHING;
         return e->list_due;
     }
-    const struct agent_entry *service =
-        agent_entry_get(e->agent, CONSUL_IS_SERVICE, e->is.service_id);
+    const struct agent_registration *service =
+        agent_registration_get(e->agent, CONSUL_IS_SERVICE, e->is.service_id);
     return service && service->list_due;
 }
 
 static void compare_list(struct agent *a, const struct jdoc *list, bool services)
 {
     for (size_t i = 0; i < a->entries.n; i++) {
-        struct agent_entry *e = a->entries.items[i];
+        struct agent_registration *e = a->entries.items[i];
         e->refused = false;
         if (e->gone || e->is.kind != (services ? CONSUL_IS_SERVICE : CONSUL_IS_CHECK))
             continue;
         const struct jdoc *listed = jdoc_member(list, e->is.id);
         if (!defer_comparison(e, listed))
-            (services ? drift_resync_service_if_changed : compare_check)(e, listed);
+            (services ? agent_drift_resync_service_if_changed : compare_check)(e, listed);
     }
     for (uint32_t i = 0; i < list->n; i++)
         if (services)
-            agent_deregister_catalog_only_entry(a, CONSUL_IS_SERVICE, list->items[i].name,
-                                                SPAN_NONE);
+            agent_queue_deregistration_from_catalog(a, CONSUL_IS_SERVICE, list->items[i].name,
+                                                    SPAN_NONE);
         else
             remove_foreign_check(a, &list->items[i]);
     if (services)
-        maintenance_sync_missing_in_catalog(a, list);
+        maintenance_reconcile_agent_only_services(a, list);
 }
 
 /* Returns the body of a successful response if it is JSON of this type, or else NULL. */
@@ -487,8 +488,8 @@ static void send_step(struct agent *a)
                                  "Status\",\"TTL\":\"%lldms\"}",
                                  (long long)a->ttl_ms);
     struct span path =
-        agent_sync_build_path(a, paths[step], step == STEP_MAINTENANCE ? a->node : SPAN_NONE);
-    agent_sync_send(a, body.len ? "PUT" : "GET", path, a->token, body, on_step);
+        agent_sync_build_url_path(a, paths[step], step == STEP_MAINTENANCE ? a->node : SPAN_NONE);
+    agent_sync_send_request(a, body.len ? "PUT" : "GET", path, a->token, body, on_step);
 }
 
 /* ---- sending entries ---- */
@@ -499,7 +500,7 @@ static void send_step(struct agent *a)
  *
  * A service's first 404 is retried too, because the /v1/agent endpoints also return 404 for a
  * service that the token cannot read. */
-static bool retries_removal(struct agent_entry *e, const struct http1_response *r)
+static bool retries_removal(struct agent_registration *e, const struct http1_response *r)
 {
     if (!e || !r || !e->agent->sync.removes || !e->gone)
         return false;
@@ -515,7 +516,7 @@ static bool retries_removal(struct agent_entry *e, const struct http1_response *
 /* Postpones a deregistration that got 404 while the cluster had no quorum, and returns true if it
  * did so. Such a 404 can mean "permission denied" as well as "not registered". The deregistration
  * is retried after the next comparison with the catalog, when the quorum may be back. */
-static bool postpones_removal(struct agent_entry *e, const struct http1_response *r)
+static bool postpones_removal(struct agent_registration *e, const struct http1_response *r)
 {
     if (!e || !r || !e->gone || !e->agent->sync.ambiguous || r->status != 404)
         return false;
@@ -523,7 +524,7 @@ static bool postpones_removal(struct agent_entry *e, const struct http1_response
     return true;
 }
 
-static void record_outcome(struct agent_entry *e, bool done, bool answered)
+static void record_outcome(struct agent_registration *e, bool done, bool answered)
 {
     e->refused = e->complained = !done && answered;
     e->unsent = e->unsent || !done;
@@ -535,7 +536,8 @@ static void on_entry_sent(struct exchange *x, const struct http1_response *r)
 {
     static const char *const kinds[] = { "service", "check", "maintenance mark" };
     struct agent *a = x->context;
-    struct agent_entry *e = agent_entry_get_even_if_removed(a, a->sync.kind, a->sync.id);
+    struct agent_registration *e =
+        agent_registration_get_even_if_removed(a, a->sync.kind, a->sync.id);
     bool done = r && (r->status == 200 || (r->status == 404 && a->sync.removes));
     agent_sync_wake(a);
     if (postpones_removal(e, r) || retries_removal(e, r))
@@ -552,7 +554,7 @@ static void on_entry_sent(struct exchange *x, const struct http1_response *r)
             AGENT_LOG(
                 "%s \"%.*s\" is removed from node \"%.*s\": the agent has no definition of it",
                 kinds[e->is.kind], SPAN_ARG(e->is.id), SPAN_ARG(a->node));
-        agent_entry_free(e);
+        agent_registration_free(e);
         return;
     }
     if (!done && r && !e->complained)
@@ -564,13 +566,13 @@ static void on_entry_sent(struct exchange *x, const struct http1_response *r)
 static void on_service_listed(struct exchange *x, const struct http1_response *r)
 {
     struct agent *a = x->context;
-    struct agent_entry *e = agent_entry_get(a, CONSUL_IS_SERVICE, a->sync.id);
+    struct agent_registration *e = agent_registration_get(a, CONSUL_IS_SERVICE, a->sync.id);
     const struct jdoc *listed = read_body(a, r, false);
     agent_sync_wake(a);
     if (!e)
         return;
     if (listed) {
-        drift_resync_service_if_changed(e, listed);
+        agent_drift_resync_service_if_changed(e, listed);
         e->list_due = LIST_CHECKS;
         if (!a->sync.warned)
             AGENT_LOG("the agent's token cannot read service \"%.*s\", so services that are no "
@@ -586,7 +588,7 @@ static void on_service_listed(struct exchange *x, const struct http1_response *r
          * be sent again as well. Do not queue them after a permission error, because the cluster
          * may still have them. */
         for (size_t i = 0; r->status == 404 && i < a->entries.n; i++)
-            if (agent_entry_belongs_to_service(a->entries.items[i], e->is.id))
+            if (agent_registration_belongs_to_service(a->entries.items[i], e->is.id))
                 a->entries.items[i]->unsent = true;
     }
 }
@@ -598,15 +600,16 @@ static void on_service_listed(struct exchange *x, const struct http1_response *r
 static void on_checks_listed(struct exchange *x, const struct http1_response *r)
 {
     struct agent *a = x->context;
-    struct agent_entry *e = agent_entry_get(a, CONSUL_IS_SERVICE, a->sync.id);
+    struct agent_registration *e = agent_registration_get(a, CONSUL_IS_SERVICE, a->sync.id);
     const struct jdoc *list = read_body(a, r, false);
     agent_sync_wake(a);
     if (!e || !list)
         return; /* The checks are read again at the next comparison with the catalog. */
     maintenance_reconcile_service(a, e->is.id, list);
     for (size_t i = 0; i < a->entries.n; i++) {
-        struct agent_entry *check = a->entries.items[i];
-        if (check->is.kind == CONSUL_IS_CHECK && agent_entry_belongs_to_service(check, e->is.id))
+        struct agent_registration *check = a->entries.items[i];
+        if (check->is.kind == CONSUL_IS_CHECK &&
+            agent_registration_belongs_to_service(check, e->is.id))
             compare_check(check, jdoc_member(list, check->is.id));
     }
     for (uint32_t i = 0; i < list->n; i++)
@@ -614,21 +617,21 @@ static void on_checks_listed(struct exchange *x, const struct http1_response *r)
             remove_foreign_check(a, &list->items[i]);
 }
 
-static void send_list(struct agent_entry *e)
+static void send_list(struct agent_registration *e)
 {
     struct agent *a = e->agent;
     bool checks = e->list_due == LIST_CHECKS;
     e->list_due = LIST_NOTHING;
-    agent_sync_send(a, "GET",
-                    checks ? SPAN("agent/checks")
-                           : agent_sync_build_path(a, "agent/service/", e->is.id),
-                    e->is.token, SPAN_NONE, checks ? on_checks_listed : on_service_listed);
+    agent_sync_send_request(a, "GET",
+                            checks ? SPAN("agent/checks")
+                                   : agent_sync_build_url_path(a, "agent/service/", e->is.id),
+                            e->is.token, SPAN_NONE, checks ? on_checks_listed : on_service_listed);
 }
 
 /* Builds the body of a catalog/deregister request for the entry. That endpoint reports a missing
  * permission as such, whereas the /v1/agent endpoints answer "unknown service" or "unknown
  * check". */
-static struct span removal_body(const struct agent_entry *e)
+static struct span removal_body(const struct agent_registration *e)
 {
     struct jsonw *w = begin_body(e->agent);
     jsonw_put_text(w, "Node", e->agent->node);
@@ -638,7 +641,7 @@ static struct span removal_body(const struct agent_entry *e)
 
 /* Builds the body of a registration. A service is sent together with its checks, so that it never
  * counts as healthy without them. */
-static struct span definition_body(struct agent_entry *e)
+static struct span definition_body(struct agent_registration *e)
 {
     struct agent *a = e->agent;
     struct jsonw w;
@@ -650,13 +653,14 @@ static struct span definition_body(struct agent_entry *e)
         e->status_unsent = true;
         return arena_take(&a->sync.arena, &b);
     }
-    struct consul_definition service = drift_build_repair_definition(e);
+    struct consul_definition service = agent_drift_build_repair_definition(e);
     jsonw_object(&w);
     consul_write_service_fields(&w, &service, span_text(a->address));
     jsonw_put_array(&w, "Checks");
     for (size_t i = 0; i < a->entries.n; i++) {
-        struct agent_entry *check = a->entries.items[i];
-        if (check->is.kind == CONSUL_IS_CHECK && agent_entry_belongs_to_service(check, e->is.id))
+        struct agent_registration *check = a->entries.items[i];
+        if (check->is.kind == CONSUL_IS_CHECK &&
+            agent_registration_belongs_to_service(check, e->is.id))
             consul_write_agent_check(&w, &check->is, check->status);
     }
     jsonw_array_end(&w);
@@ -664,7 +668,7 @@ static struct span definition_body(struct agent_entry *e)
     return arena_take(&a->sync.arena, &b);
 }
 
-void agent_sync_send_entry(struct agent_entry *e)
+void agent_sync_send_registration(struct agent_registration *e)
 {
     struct agent *a = e->agent;
     bool service = e->is.kind == CONSUL_IS_SERVICE;
@@ -678,25 +682,26 @@ void agent_sync_send_entry(struct agent_entry *e)
         return;
     }
     if (e->is.kind == CONSUL_IS_MAINTENANCE) {
-        path = agent_sync_maintenance_path(a, e->is.service_id, !e->gone,
-                                           utf8_truncate(e->is.check.notes, RESTORED_REASON_MAX));
+        path = agent_sync_build_maintenance_url_path(
+            a, e->is.service_id, !e->gone, utf8_truncate(e->is.check.notes, RESTORED_REASON_MAX));
     } else if (e->foreign && !a->sync.ambiguous) {
         path = SPAN("catalog/deregister");
         body = removal_body(e);
     } else if (e->gone) {
-        path = agent_sync_build_path(
+        path = agent_sync_build_url_path(
             a, service ? "agent/service/deregister/" : "agent/check/deregister/", e->is.id);
     } else if (e->unsent) {
         path = service ? SPAN("agent/service/register") : SPAN("agent/check/register");
         body = definition_body(e);
     } else {
-        path = agent_sync_build_path(a, "agent/check/update/", e->is.id);
+        path = agent_sync_build_url_path(a, "agent/check/update/", e->is.id);
         body = agent_encode_check_update(a, e->status, buf_all(&e->output));
         e->status_unsent = false;
     }
     e->unsent = false;
     e->sent_ms = loop_now_ms(a->loop);
-    agent_sync_send(a, "PUT", path, agent_entry_token(e), body, on_entry_sent);
+    agent_sync_send_request(a, "PUT", path, agent_registration_effective_acl_token(e), body,
+                            on_entry_sent);
 }
 
 /* The order in which entries are sent. It keeps a service from briefly looking healthy when it is
@@ -704,7 +709,7 @@ void agent_sync_send_entry(struct agent_entry *e)
  * (RANK_MARK) goes before its checks. */
 enum send_rank { RANK_NODE, RANK_SERVICE, RANK_MARK, RANK_CHECK, RANK_RESULT_OR_REMOVAL };
 
-static enum send_rank rank_of(const struct agent_entry *e)
+static enum send_rank rank_of(const struct agent_registration *e)
 {
     if (e->gone || !(e->unsent || e->list_due))
         return RANK_RESULT_OR_REMOVAL;
@@ -717,12 +722,12 @@ static enum send_rank rank_of(const struct agent_entry *e)
 
 /* Returns the next entry to send to the cluster, or NULL if none is pending. Entries go in the
  * order of enum send_rank, and within a rank the one that has waited longest goes first. */
-static struct agent_entry *next_entry(const struct agent *a)
+static struct agent_registration *next_entry(const struct agent *a)
 {
-    struct agent_entry *best = NULL;
+    struct agent_registration *best = NULL;
     enum send_rank best_rank = RANK_NODE;
     for (size_t i = 0; i < a->entries.n; i++) {
-        struct agent_entry *e = a->entries.items[i];
+        struct agent_registration *e = a->entries.items[i];
         enum send_rank rank = rank_of(e);
         if (e->refused || !(e->gone || e->unsent || e->status_unsent || e->list_due))
             continue;
@@ -741,7 +746,7 @@ static void on_left(struct exchange *x, const struct http1_response *r)
     struct agent *a = x->context;
     if (!r || r->status != 200 || !a->sync.left)
         AGENT_LOG("cannot deregister the node, which will turn critical: %s", reason_of(a, x, r));
-    else if (maintenance_any_active_in_cluster(a))
+    else if (maintenance_catalog_has_any_for_this_node(a))
         AGENT_LOG("node \"%.*s\" stays in the catalog as critical, to keep its maintenance state",
                   SPAN_ARG(a->node));
     else if (a->sync.keeps_node)
@@ -778,12 +783,12 @@ static void on_last_checks(struct exchange *x, const struct http1_response *r)
         return;
     }
     for (size_t i = 0; i < a->entries.n; i++) {
-        struct agent_entry *e = a->entries.items[i];
+        struct agent_registration *e = a->entries.items[i];
         bool hidden = e->is.kind == CONSUL_IS_SERVICE && !e->seen && e->is.token.len;
         e->list_due = hidden ? LIST_CHECKS : LIST_NOTHING;
     }
     maintenance_reconcile_node(a, r, checks);
-    maintenance_sync_missing_in_catalog(a, NULL);
+    maintenance_reconcile_agent_only_services(a, NULL);
     agent_sync_wake(a);
 }
 
@@ -793,15 +798,15 @@ static void on_last_checks(struct exchange *x, const struct http1_response *r)
  * the agent's entries to disk. Then come the services to deregister one by one: all that are not in
  * maintenance if `node_stays`, and otherwise only those with their own token, which the agent's
  * token may not be allowed to remove. */
-static struct agent_entry *next_to_leave(const struct agent *a, bool node_stays)
+static struct agent_registration *next_to_leave(const struct agent *a, bool node_stays)
 {
     for (size_t i = 0; i < a->entries.n; i++)
         if (a->entries.items[i]->list_due && !a->entries.items[i]->gone)
             return a->entries.items[i];
     for (size_t i = 0; i < a->entries.n; i++) {
-        struct agent_entry *e = a->entries.items[i];
+        struct agent_registration *e = a->entries.items[i];
         if (e->is.kind == CONSUL_IS_SERVICE && (node_stays || e->is.token.len) &&
-            !(e->gone && e->refused) && !maintenance_find_entry(a, e->is.id))
+            !(e->gone && e->refused) && !maintenance_find_registration(a, e->is.id))
             return e;
     }
     return NULL;
@@ -812,32 +817,33 @@ static struct agent_entry *next_to_leave(const struct agent *a, bool node_stays)
  * stays registered if there is no quorum. */
 static void leave(struct agent *a)
 {
-    bool stays = maintenance_any_active_in_cluster(a) || a->sync.lacks_quorum || a->sync.keeps_node;
-    struct agent_entry *e = a->reachable ? next_to_leave(a, stays) : NULL;
+    bool stays =
+        maintenance_catalog_has_any_for_this_node(a) || a->sync.lacks_quorum || a->sync.keeps_node;
+    struct agent_registration *e = a->reachable ? next_to_leave(a, stays) : NULL;
     if (!a->joined) {
         a->sync.left = true;
         loop_stop(a->loop);
     } else if (!a->sync.leaving) {
         a->sync.leaving = true;
-        agent_sync_send(a, "GET", agent_sync_build_path(a, NODE_CHECKS_PATH, a->node), a->token,
-                        SPAN_NONE, on_last_checks);
+        agent_sync_send_request(a, "GET", agent_sync_build_url_path(a, NODE_CHECKS_PATH, a->node),
+                                a->token, SPAN_NONE, on_last_checks);
     } else if (e) {
         if (!e->list_due)
-            agent_entry_remove(e);
-        agent_sync_send_entry(e);
+            agent_registration_remove(e);
+        agent_sync_send_registration(e);
     } else {
         a->sync.left = true;
         a->sync.keeps_node = stays;
-        agent_sync_send(a, "PUT", stays ? SPAN(ALIVE_PATH) : SPAN("catalog/deregister"), a->token,
-                        stays ? SPAN(LEFT_BODY) : node_body(a, false),
-                        stays ? on_left : on_node_removed);
+        agent_sync_send_request(a, "PUT", stays ? SPAN(ALIVE_PATH) : SPAN("catalog/deregister"),
+                                a->token, stays ? SPAN(LEFT_BODY) : node_body(a, false),
+                                stays ? on_left : on_node_removed);
     }
 }
 
 /* Returns true if a client's write should be sent next, and false if the agent's own request
  * should. The two alternate, except that `holds_writes` delays clients until the catalog is
  * repaired. `next` is the agent's next entry to send, or NULL. */
-static bool take_clients_turn(struct agent_sync *s, const struct agent_entry *next)
+static bool take_clients_turn(struct agent_sync *s, const struct agent_registration *next)
 {
     bool compares = s->step != STEP_NONE;
     bool repairs = compares || (next && (next->unsent || next->list_due));
@@ -859,12 +865,12 @@ static void proceed(void *context)
         return;
     }
     bool sends = a->joined && !s->paused && !s->renamed && s->step == STEP_NONE;
-    struct agent_entry *e = sends ? next_entry(a) : NULL;
+    struct agent_registration *e = sends ? next_entry(a) : NULL;
     bool delays_readiness = e && (e->is.kind == CONSUL_IS_SERVICE || rank_of(e) == RANK_NODE);
     if (take_clients_turn(s, e) && a->writes)
         agent_start_next_write(a);
     else if (e)
-        agent_sync_send_entry(e);
+        agent_sync_send_registration(e);
     else if (s->step != STEP_NONE)
         send_step(a);
     if (s->step == STEP_NONE && !delays_readiness)

@@ -32,7 +32,7 @@ static bool is_maintenance(enum consul_op op)
     return op == CONSUL_AGENT_MAINTENANCE || op == CONSUL_SERVICE_MAINTENANCE;
 }
 
-bool agent_is_local_write(const struct consul_call *call)
+bool agent_is_service_or_check_write(const struct consul_call *call)
 {
     return is_registration(call->op) || is_update(call->op) || is_maintenance(call->op) ||
            call->op == CONSUL_SERVICE_DEREGISTER || call->op == CONSUL_CHECK_DEREGISTER;
@@ -60,24 +60,25 @@ void agent_free_pending_writes(struct agent *a)
 }
 
 /* Returns the entry that the path names, or NULL. */
-static struct agent_entry *target_of(const struct client_write *w)
+static struct agent_registration *target_of(const struct client_write *w)
 {
     enum consul_op op = w->call.op;
     bool service = op == CONSUL_SERVICE_DEREGISTER || op == CONSUL_SERVICE_MAINTENANCE;
-    return agent_entry_get(w->agent, service ? CONSUL_IS_SERVICE : CONSUL_IS_CHECK, w->call.name);
+    return agent_registration_get(w->agent, service ? CONSUL_IS_SERVICE : CONSUL_IS_CHECK,
+                                  w->call.name);
 }
 
 /* ---- changing the entries ---- */
 
 /* Removes a service, check or maintenance entry from the agent. `sent` is true if a member has
  * already applied the removal, so that the agent need not send it. */
-static void remove_entry(struct agent_entry *e, bool sent)
+static void remove_entry(struct agent_registration *e, bool sent)
 {
     if (!e)
         return;
-    agent_entry_remove(e);
+    agent_registration_remove(e);
     if (sent)
-        agent_entry_free(e);
+        agent_registration_free(e);
 }
 
 static void apply_registration(struct client_write *w)
@@ -87,36 +88,37 @@ static void apply_registration(struct client_write *w)
     size_t old = a->entries.n;
     bool replaces = w->call.op == CONSUL_SERVICE_REGISTER && w->call.replaces_checks;
     while (replaces && old-- > 0) {
-        struct agent_entry *e = a->entries.items[old];
-        bool stays = !agent_entry_belongs_to_service(e, all->items[0].id);
+        struct agent_registration *e = a->entries.items[old];
+        bool stays = !agent_registration_belongs_to_service(e, all->items[0].id);
         for (size_t i = 1; i < all->n; i++)
             stays = stays || span_equal(all->items[i].id, e->is.id);
         if (!stays)
-            agent_entry_free(e);
+            agent_registration_free(e);
     }
     for (size_t i = 0; i < all->n; i++) {
         const struct consul_definition *d = &all->items[i];
-        if (!d->service_id.len || agent_entry_get(a, CONSUL_IS_SERVICE, d->service_id))
-            agent_entry_put(a, d, false)->unsent = false;
+        if (!d->service_id.len || agent_registration_get(a, CONSUL_IS_SERVICE, d->service_id))
+            agent_registration_put(a, d, false)->unsent = false;
     }
 }
 
 static void apply_maintenance(struct client_write *w)
 {
     struct consul_definition d;
-    consul_build_maintenance_entry(w->call.name, w->call.reason, w->token, &w->arena, &d);
+    consul_build_maintenance_definition(w->call.name, w->call.reason, w->token, &w->arena, &d);
     /* Incrementing `marks_version` makes the agent answer reads from its own copy of the
      * maintenance state, instead of from cached responses. That copy may be outdated for other
      * services, so refresh it from the cluster now. */
     w->agent->sync.marks_version++;
     agent_schedule_anti_entropy(w->agent, 0);
     if (!w->call.enable)
-        remove_entry(agent_entry_get_even_if_removed(w->agent, CONSUL_IS_MAINTENANCE, d.id), true);
+        remove_entry(agent_registration_get_even_if_removed(w->agent, CONSUL_IS_MAINTENANCE, d.id),
+                     true);
     else if (!d.service_id.len || target_of(w))
-        agent_entry_put(w->agent, &d, false)->unsent = false;
+        agent_registration_put(w->agent, &d, false)->unsent = false;
 }
 
-static void apply_update(struct client_write *w, struct agent_entry *e, bool sent)
+static void apply_update(struct client_write *w, struct agent_registration *e, bool sent)
 {
     if (!e || e->is.check.target.len)
         return; /* A reload has removed the check or changed its type in the meantime. */
@@ -154,14 +156,14 @@ static void apply(struct client_write *w, bool sent)
  * for that entry before. The agent accepts such a write even while no member can be reached. */
 static bool is_by_owner(const struct client_write *w)
 {
-    const struct agent_entry *e = target_of(w);
+    const struct agent_registration *e = target_of(w);
     if (!e || is_registration(w->call.op) || is_maintenance(w->call.op))
         return false;
     if (is_update(w->call.op) && e->complained)
         /* Do not accept a check update locally if the cluster refused this check's last update,
          * because it would refuse the new one too. */
         return false;
-    return span_equal(w->token, agent_entry_token(e)) ||
+    return span_equal(w->token, agent_registration_effective_acl_token(e)) ||
            (e->has_reporter && span_equal(w->token, buf_all(&e->reporter)));
 }
 
@@ -180,7 +182,7 @@ bool agent_is_not_found_response(const struct http1_response *r)
  * the denial. */
 static void forget_reporter(const struct client_write *w)
 {
-    struct agent_entry *e = target_of(w);
+    struct agent_registration *e = target_of(w);
     if (e && span_equal(w->token, buf_all(&e->reporter)))
         e->has_reporter = false;
 }
@@ -197,8 +199,8 @@ static void note_maintenance(struct client_write *w, const struct exchange *x,
         maintenance_on_provisional_disable(w->agent, replaces ? w->defined.items[0].id : c->name);
     if (!(replaces || is_maintenance(c->op)) || (r && r->status / 100 == 4))
         return;
-    consul_build_maintenance_entry(replaces ? w->defined.items[0].id : c->name, c->reason, w->token,
-                                   &w->arena, &d);
+    consul_build_maintenance_definition(replaces ? w->defined.items[0].id : c->name, c->reason,
+                                        w->token, &w->arena, &d);
     maintenance_on_client_write(w->agent, &d, !replaces && c->enable, r && r->status == 200,
                                 x->abandoned);
 }
@@ -248,8 +250,8 @@ static struct span registration_body(struct client_write *w)
         jsonw_put_array(&json, "Checks");
     }
     for (size_t i = service; i < all->n; i++) {
-        const struct agent_entry *old =
-            agent_entry_get(w->agent, CONSUL_IS_CHECK, all->items[i].id);
+        const struct agent_registration *old =
+            agent_registration_get(w->agent, CONSUL_IS_CHECK, all->items[i].id);
         consul_write_agent_check(&json, &all->items[i],
                                  old ? old->status : all->items[i].check.initial);
     }
@@ -271,17 +273,18 @@ static void send_write(struct client_write *w)
     } else if (c->op == CONSUL_CHECK_REGISTER) {
         path = SPAN("agent/check/register");
     } else if (is_maintenance(c->op)) {
-        path = agent_sync_maintenance_path(a, c->name, c->enable, c->reason);
+        path = agent_sync_build_maintenance_url_path(a, c->name, c->enable, c->reason);
     } else if (is_update(c->op)) {
-        path = agent_sync_build_path(a, "agent/check/update/", c->name);
+        path = agent_sync_build_url_path(a, "agent/check/update/", c->name);
         body = agent_encode_check_update(a, w->status, c->output);
     } else {
-        path = agent_sync_build_path(a,
-                                     c->op == CONSUL_CHECK_DEREGISTER ? "agent/check/deregister/"
-                                                                      : "agent/service/deregister/",
-                                     c->name);
+        path = agent_sync_build_url_path(a,
+                                         c->op == CONSUL_CHECK_DEREGISTER
+                                             ? "agent/check/deregister/"
+                                             : "agent/service/deregister/",
+                                         c->name);
     }
-    agent_sync_send(a, "PUT", path, w->token, body, on_response);
+    agent_sync_send_request(a, "PUT", path, w->token, body, on_response);
     a->sync.exchange.paced = false; /* A client must see its own rate limit. */
 }
 
@@ -289,13 +292,13 @@ static void send_write(struct client_write *w)
  * returns an HTTP error status and sets *why. */
 static int refusal_of(struct client_write *w, struct span *why)
 {
-    const struct agent_entry *e = target_of(w);
+    const struct agent_registration *e = target_of(w);
     struct span id = w->call.name, service = SPAN_NONE;
     if (w->call.op == CONSUL_CHECK_REGISTER)
         service = w->defined.items[0].service_id;
     else if (w->call.op == CONSUL_SERVICE_MAINTENANCE)
         service = id;
-    if (service.len && !agent_entry_get(w->agent, CONSUL_IS_SERVICE, service)) {
+    if (service.len && !agent_registration_get(w->agent, CONSUL_IS_SERVICE, service)) {
         *why = arena_format_span(&w->arena, "Unknown service ID \"%.*s\"", SPAN_ARG(service));
         return 404;
     }
@@ -310,8 +313,8 @@ static int refusal_of(struct client_write *w, struct span *why)
     }
     size_t n = w->agent->entries.n + w->defined.n;
     for (size_t i = 0; i < w->defined.n; i++)
-        n -= agent_entry_get_even_if_removed(w->agent, w->defined.items[i].kind,
-                                             w->defined.items[i].id) != NULL;
+        n -= agent_registration_get_even_if_removed(w->agent, w->defined.items[i].kind,
+                                                    w->defined.items[i].id) != NULL;
     *why = SPAN("This host has too many services and checks");
     return (w->defined.n || w->call.enable) && n >= CONSUL_DEFINITIONS_MAX ? 400 : 0;
 }
@@ -324,11 +327,11 @@ static bool send_removal_first(struct client_write *w)
     if (!is_registration(w->call.op) || w->retried || !w->agent->joined)
         return false;
     const struct consul_definition *d = &w->defined.items[0];
-    struct agent_entry *e = agent_entry_get_even_if_removed(w->agent, d->kind, d->id);
+    struct agent_registration *e = agent_registration_get_even_if_removed(w->agent, d->kind, d->id);
     if (!e || !e->gone || e->foreign)
         return false;
     w->retried = true;
-    agent_sync_send_entry(e);
+    agent_sync_send_registration(e);
     return true;
 }
 
@@ -357,7 +360,7 @@ static bool read_registration(struct client_write *w, struct span body, struct h
     struct consul_definitions *all = &w->defined;
     if (!consul_parse_definitions(body, service ? CONSUL_SERVICE_BODY : CONSUL_CHECK_BODY, w->token,
                                   &w->arena, all)) {
-        consul_text_response(400, all->why, refusal);
+        consul_build_text_response(400, all->why, refusal);
         return false;
     }
     for (size_t i = service; i < all->n; i++) {
@@ -376,8 +379,8 @@ static bool read_write(struct client_write *w, const struct http_request *http,
     if (!consul_parse_route_and_query(http, &w->arena, &w->call, refusal))
         return false;
     if (!span_is(w->call.name_space, CATALOG_NS)) {
-        consul_text_response(400, SPAN("Invalid namespace: an agent registers only in \"default\""),
-                             refusal);
+        consul_build_text_response(
+            400, SPAN("Invalid namespace: an agent registers only in \"default\""), refusal);
         return false;
     }
     if (is_registration(w->call.op))

@@ -13,7 +13,7 @@ enum {
     DRAIN_BYTES = 1 << 20, /* the connection is closed after this much of a response */
 };
 
-int health_check_parse_option(struct look *l, const char *text, int64_t port)
+int health_check_parse_option(struct health_check *l, const char *text, int64_t port)
 {
     char place[TCP_ADDRESS_MAX], host[TCP_ADDRESS_MAX] = "127.0.0.1";
     const char *path = text;
@@ -49,7 +49,7 @@ int health_check_parse_option(struct look *l, const char *text, int64_t port)
                : EXIT_DONE;
 }
 
-void health_check_cancel(struct look *l)
+void health_check_cancel(struct health_check *l)
 {
     loop_timer_clear(l->loop, &l->late);
     if (l->fd >= 0) {
@@ -62,13 +62,13 @@ void health_check_cancel(struct look *l)
     l->child = 0;
 }
 
-static void finish_probe(struct look *l, enum confman_health health, const char *why)
+static void finish_probe(struct health_check *l, enum confman_health health, const char *why)
 {
     health_check_cancel(l);
     l->done(l->context, health, why);
 }
 
-static void finish_with_status(struct look *l)
+static void finish_with_status(struct health_check *l)
 {
     char why[64];
     snprintf(why, sizeof(why), "HTTP status %d", l->status);
@@ -81,7 +81,7 @@ static void finish_with_status(struct look *l)
 
 static void on_timeout(void *context)
 {
-    struct look *l = context;
+    struct health_check *l = context;
     if (l->status) {
         finish_with_status(l);
         return;
@@ -98,7 +98,7 @@ static void on_timeout(void *context)
  * connection, which the program would log as an error at every probe. */
 static void on_rest_of_response(void *context, int fd, int events)
 {
-    struct look *l = context;
+    struct health_check *l = context;
     char discarded[READ_BYTES];
     long n = tcp_read(fd, discarded, sizeof(discarded));
     (void)events;
@@ -111,7 +111,7 @@ static void on_rest_of_response(void *context, int fd, int events)
 
 static void on_response(void *context, int fd, int events)
 {
-    struct look *l = context;
+    struct health_check *l = context;
     size_t room = sizeof(l->answer) - 1 - l->n;
     long n = tcp_read(fd, l->answer + l->n, room);
     (void)events;
@@ -131,7 +131,7 @@ static void on_response(void *context, int fd, int events)
 
 static void on_connected(void *context, int fd, int events)
 {
-    struct look *l = context;
+    struct health_check *l = context;
     char why[TCP_WHY_MAX];
     bool refused;
     (void)events;
@@ -154,7 +154,7 @@ static void on_connected(void *context, int fd, int events)
 
 /* ---- command probes ---- */
 
-static void spawn_command(struct look *l)
+static void spawn_command(struct health_check *l)
 {
     char *words[] = { (char[]){ "sh" }, (char[]){ "-c" }, (char *)(uintptr_t)l->command, NULL };
     if (process_spawn(words, environ, &l->child) == ERR_OK)
@@ -163,7 +163,7 @@ static void spawn_command(struct look *l)
     finish_probe(l, CONFMAN_CRITICAL, "no process can be started for the check");
 }
 
-void health_check_on_child_exit(struct look *l, int id, int status)
+void health_check_on_child_exit(struct health_check *l, int id, int status)
 {
     char why[64];
     if (!l->child || id != l->child)
@@ -173,7 +173,7 @@ void health_check_on_child_exit(struct look *l, int id, int status)
     finish_probe(l, status ? CONFMAN_CRITICAL : CONFMAN_PASSING, status ? why : NULL);
 }
 
-void health_check_start(struct look *l)
+void health_check_start(struct health_check *l)
 {
     char why[TCP_WHY_MAX];
     bool refused;

@@ -8,7 +8,7 @@
 enum { HEALTH_CHECK_PATH_MAX = 1000 };
 
 /* A health check, and the state of its current probe. */
-struct look {
+struct health_check {
     struct loop *loop;
     /* Callback for the probe's result; why is NULL or a human-readable reason. It is called once
      * for each health_check_start, possibly before that function returns, unless the probe is
@@ -30,8 +30,8 @@ struct look {
 
 /* Configures the probe from the value of --check, which may be NULL. On an invalid value, prints an
  * error and returns EXIT_USAGE. */
-int health_check_parse_option(struct look *check, const char *text, int64_t port);
-void health_check_start(struct look *check);
-void health_check_cancel(struct look *check);
-void health_check_on_child_exit(struct look *check, int pid,
+int health_check_parse_option(struct health_check *check, const char *text, int64_t port);
+void health_check_start(struct health_check *check);
+void health_check_cancel(struct health_check *check);
+void health_check_on_child_exit(struct health_check *check, int pid,
                                 int status); /* call when any child process exits */

@@ -41,11 +41,11 @@ static struct span associated_data(const struct options *o, struct arena *arena)
     return arena_take(arena, &b);
 }
 
-int last_good_cache_open(struct last_good *cache, const struct options *o)
+int last_good_cache_open(struct last_good_cache *cache, const struct options *o)
 {
     char why[CIPHER_WHY_MAX];
     const char *key_file = option_text(o, "cache-key-file");
-    *cache = (struct last_good){ .o = o, .has_key = key_file != NULL };
+    *cache = (struct last_good_cache){ .o = o, .has_key = key_file != NULL };
     if (key_file && !option_text(o, "cache-file"))
         return cli_error(EXIT_USAGE, "run: --cache-key-file needs --cache-file");
     if (key_file && cipher_key_file(key_file, cache->key, why) != ERR_OK)
@@ -53,7 +53,7 @@ int last_good_cache_open(struct last_good *cache, const struct options *o)
     return EXIT_DONE;
 }
 
-void last_good_cache_close(struct last_good *cache)
+void last_good_cache_close(struct last_good_cache *cache)
 {
     cipher_wipe(cache->key, sizeof(cache->key));
 }
@@ -64,7 +64,7 @@ static enum err remove_if_present(const char *path)
     return e == ERR_NOT_FOUND ? ERR_OK : e;
 }
 
-static enum err save_encrypted(const struct last_good *cache, const struct rendered *r,
+static enum err save_encrypted(const struct last_good_cache *cache, const struct rendered *r,
                                struct arena *arena)
 {
     const char *path = encrypted_path(cache->o, arena);
@@ -88,7 +88,7 @@ static enum err save_encrypted(const struct last_good *cache, const struct rende
     return write_private_file(path, arena_take(arena, &box));
 }
 
-void last_good_cache_save(const struct last_good *cache, const struct rendered *r)
+void last_good_cache_save(const struct last_good_cache *cache, const struct rendered *r)
 {
     struct arena arena;
     if (!r->snapshot)
@@ -138,7 +138,7 @@ static bool decode(struct span plain, struct rendered *r)
     return true;
 }
 
-bool last_good_cache_decrypt(const struct last_good *cache, struct rendered *r)
+bool last_good_cache_decrypt(const struct last_good_cache *cache, struct rendered *r)
 {
     struct arena arena;
     struct buf plain;

@@ -44,7 +44,7 @@ struct running {
     struct confman *client;
     struct confman_copy *copy;
     struct loop *loop;
-    struct served *served; /* NULL: it is no service */
+    struct service_registration *served; /* NULL: it is no service */
     struct loop_timer due, stop, drain, settle, rotate, first_reload, reload_timeout, access;
     int drained; /* what it is sent when others know that it is not there any more; 0: nothing */
     enum action action;
@@ -71,7 +71,7 @@ struct running {
     enum { ROTATION_NONE, ROTATION_WAITING, ROTATION_DUE } rotation; /* of changed secrets */
     uint64_t started_secrets_hash; /* secret_variables_hash at the program's start */
     struct process_group group;
-    struct last_good cache;
+    struct last_good_cache cache;
     struct rendered now;
 };
 
@@ -150,7 +150,7 @@ static void on_settled(void *context)
     r->settling = false;
     if (r->unproven || r->ending)
         return;
-    if (registration_is_check_failing(r->served)) {
+    if (service_registration_is_check_failing(r->served)) {
         cache_when_settled(r);
         return;
     }
@@ -189,7 +189,7 @@ static void acknowledge_when_ready(struct running *r)
 {
     r->unproven = r->served != NULL;
     if (r->served)
-        registration_set_ready_callback(r->served, on_ready, r);
+        service_registration_set_ready_callback(r->served, on_ready, r);
     else
         tell(r, NULL);
     cache_when_settled(r);
@@ -214,7 +214,7 @@ static int start(struct running *r)
         tell(r, "no process can be started");
         return cli_error(EXIT_REFUSED, "run: no process can be started");
     }
-    registration_start(r->served);
+    service_registration_start(r->served);
     /* Without a check, only the reload command can show that a rollout's values work. */
     if (r->action == ACTION_EXEC && !r->served && r->now.staged)
         schedule_first_reload(r);
@@ -252,7 +252,7 @@ static void on_drained(void *context)
  * second signal does not wait. */
 static void stop_by(struct running *r, int number)
 {
-    bool waits = registration_deregister(r->served) && drain_seconds(r->o) > 0;
+    bool waits = service_registration_deregister(r->served) && drain_seconds(r->o) > 0;
     loop_timer_clear(r->loop, &r->drain);
     r->drained = number;
     if (waits)
@@ -352,7 +352,7 @@ static void act(struct running *r)
     r->settling = false;
     loop_timer_clear(r->loop, &r->settle);
     if (r->served)
-        registration_set_ready_callback(r->served, NULL, NULL);
+        service_registration_set_ready_callback(r->served, NULL, NULL);
     switch (r->action) {
     case ACTION_RESTART:
         restart(r);
@@ -559,7 +559,7 @@ static void on_program_exited(struct running *r, int status)
  * so it is reported as an error. */
 static void announce_shutdown(struct running *r)
 {
-    r->leaving = !registration_is_check_failing(r->served);
+    r->leaving = !service_registration_is_check_failing(r->served);
     if (r->leaving)
         (void)!confman_goodbye(r->copy, 0);
     else
@@ -582,7 +582,7 @@ static void on_signal(void *context, int fd, int events)
         if (ends && !typed)
             stop_by(r, number);
         else if (ends)
-            (void)registration_deregister(r->served); /* the program is ending already */
+            (void)service_registration_deregister(r->served); /* the program is ending already */
         else if (!typed && !r->exited)
             process_send(r->child, number);
     }
@@ -592,7 +592,7 @@ static void on_signal(void *context, int fd, int events)
         else if (id == r->reload)
             on_reload_ended(r, status);
         else
-            registration_on_child_exit(r->served, id, status);
+            service_registration_on_child_exit(r->served, id, status);
     finish_if_all_exited(r);
 }
 
@@ -749,11 +749,11 @@ static int supervise(struct running *r)
     if (status == EXIT_DONE)
         status = rendered_write(&r->now);
     r->loop = loop_open(&cli_heap);
-    r->served = registration_open(r->o, r->client, r->loop);
+    r->served = service_registration_open(r->o, r->client, r->loop);
     if (status == EXIT_DONE)
         status = start(r);
     if (status != EXIT_DONE) {
-        registration_close(r->served);
+        service_registration_close(r->served);
         loop_close(r->loop);
         return status;
     }
@@ -777,7 +777,7 @@ static int supervise(struct running *r)
     loop_timer_clear(r->loop, &r->access);
     if (r->reload) /* it must not overlap with a command of the next confman run */
         process_signal_tree(r->reload, SIGTERM);
-    registration_close(r->served);
+    service_registration_close(r->served);
     loop_close(r->loop);
     return r->status;
 }
@@ -805,7 +805,7 @@ static const char *labels_of(const struct running *r, struct arena *arena)
 
 static int check_options(struct running *r)
 {
-    int status = registration_validate_options(r->o);
+    int status = service_registration_validate_options(r->o);
     if (status == EXIT_DONE)
         status = check_secret_options(r);
     if (status == EXIT_DONE)

@@ -63,41 +63,43 @@ enum err write_private_file(const char *path, struct span data) MUST_CHECK;
 const char *const *secret_names(const struct options *o, struct arena *arena);
 
 /* The cache of the last values with which the program ran successfully (last_good.c). */
-struct last_good {
+struct last_good_cache {
     const struct options *o;
     bool has_key;
     uint8_t key[CIPHER_KEY];
 };
 /* Initializes the cache, and reads the key in --cache-key-file if that is given. Prints an error
  * and returns EXIT_USAGE on failure. */
-int last_good_cache_open(struct last_good *cache, const struct options *o);
-void last_good_cache_close(struct last_good *cache);
-void last_good_cache_save(const struct last_good *cache, const struct rendered *r);
+int last_good_cache_open(struct last_good_cache *cache, const struct options *o);
+void last_good_cache_close(struct last_good_cache *cache);
+void last_good_cache_save(const struct last_good_cache *cache, const struct rendered *r);
 /* Fills r, which must be empty, from the encrypted cache file that includes secrets. Returns false
  * if there are no such saved values. */
-bool last_good_cache_decrypt(const struct last_good *cache, struct rendered *r);
+bool last_good_cache_decrypt(const struct last_good_cache *cache, struct rendered *r);
 
 /* Validates the options for registering the program as a service (service.c). Prints an error and
  * returns EXIT_USAGE if they are invalid. */
-int registration_validate_options(const struct options *o);
+int service_registration_validate_options(const struct options *o);
 struct loop;
-struct served;
-/* Returns NULL without --service. registration_start, registration_on_child_exit,
- * registration_deregister and registration_close then do nothing. */
-struct served *registration_open(const struct options *o, struct confman *client,
-                                 struct loop *loop);
-void registration_start(struct served *s); /* call when the program has started */
+struct service_registration;
+/* Returns NULL without --service. service_registration_start, service_registration_on_child_exit,
+ * service_registration_deregister and service_registration_close then do nothing. */
+struct service_registration *service_registration_open(const struct options *o,
+                                                       struct confman *client, struct loop *loop);
+void service_registration_start(
+    struct service_registration *s); /* call when the program has started */
 /* Called when the health check next passes. If a restart takes too long, it is first called once
  * with well = false. The first start has no such timeout, because its normal duration is unknown.
- * Passing NULL to registration_set_ready_callback cancels the callback. */
+ * Passing NULL to service_registration_set_ready_callback cancels the callback. */
 typedef void served_ready(void *context, bool well);
-void registration_set_ready_callback(struct served *s, served_ready *ready, void *context);
+void service_registration_set_ready_callback(struct service_registration *s, served_ready *ready,
+                                             void *context);
 /* True if the health check has passed before and fails now. Failures within the program's normal
  * startup time do not count. */
-bool registration_is_check_failing(const struct served *s);
+bool service_registration_is_check_failing(const struct service_registration *s);
 /* Reports the exit of a child other than the program, which may be a health check. */
-void registration_on_child_exit(struct served *s, int id, int status);
+void service_registration_on_child_exit(struct service_registration *s, int id, int status);
 /* Deregisters the instance, before the program is stopped or after it has exited. Returns true if
  * it was registered. */
-bool registration_deregister(struct served *s);
-void registration_close(struct served *s);
+bool service_registration_deregister(struct service_registration *s);
+void service_registration_close(struct service_registration *s);

@@ -15,17 +15,17 @@ enum {
     /* A restarted process counts as failed if it is not healthy after this time plus twice its
      * slowest earlier startup. */
     START_TIMEOUT_MS = 30000,
-    /* registration_is_check_failing ignores failed probes during startup, for this time plus twice
-     * the slowest earlier startup. */
+    /* service_registration_is_check_failing ignores failed probes during startup, for this time
+     * plus twice the slowest earlier startup. */
     START_MARGIN_MS = 1000,
 };
 
-struct served {
+struct service_registration {
     const struct options *o;
     struct confman *client;
     struct loop *loop;
     struct confman_instance *instance; /* NULL while not registered */
-    struct look look;
+    struct health_check look;
     struct loop_timer timer;
     int failures;
     /* begun_ms is when the process was started; it is reset to 0 once the process is healthy or its
@@ -36,9 +36,9 @@ struct served {
     void *context;
 };
 
-int registration_validate_options(const struct options *o)
+int service_registration_validate_options(const struct options *o)
 {
-    struct look look = { .fd = -1 };
+    struct health_check look = { .fd = -1 };
     bool port = option_number(o, "port") > 0 && option_number(o, "port") <= 65535;
     if (!option_text(o, "service") && !option_number(o, "port") && !option_text(o, "host") &&
         !option_text(o, "check"))
@@ -50,7 +50,7 @@ int registration_validate_options(const struct options *o)
 
 /* ---- registering ---- */
 
-static void register_instance(struct served *s)
+static void register_instance(struct service_registration *s)
 {
     struct confman_instance_options what = CONFMAN_INSTANCE_OPTIONS;
     struct confman_error e;
@@ -64,7 +64,8 @@ static void register_instance(struct served *s)
         cli_error(EXIT_REFUSED, "run: the instance is not registered: %s", e.text);
 }
 
-static void report_health(struct served *s, enum confman_health health, const char *why)
+static void report_health(struct service_registration *s, enum confman_health health,
+                          const char *why)
 {
     if (confman_instance_health(s->instance, health, why) != CONFMAN_OK)
         cli_error(EXIT_REFUSED, "run: the instance's health cannot be reported to the server");
@@ -74,10 +75,10 @@ static void report_health(struct served *s, enum confman_health health, const ch
 
 static void look(void *context)
 {
-    health_check_start(&((struct served *)context)->look);
+    health_check_start(&((struct service_registration *)context)->look);
 }
 
-static void evaluate_start(struct served *s, bool well)
+static void evaluate_start(struct service_registration *s, bool well)
 {
     int64_t took_ms = s->begun_ms ? loop_clock_us() / 1000 - s->begun_ms : 0;
     if (!well && (!s->ready || !s->passed || took_ms < START_TIMEOUT_MS + 2 * s->slowest_ms))
@@ -94,7 +95,7 @@ static void evaluate_start(struct served *s, bool well)
 
 static void on_probe_done(void *context, enum confman_health health, const char *why)
 {
-    struct served *s = context;
+    struct service_registration *s = context;
     bool bad = health == CONFMAN_CRITICAL;
     s->failures = bad ? s->failures + 1 : 0;
     if (!bad && !s->instance)
@@ -108,21 +109,22 @@ static void on_probe_done(void *context, enum confman_health health, const char 
 
 /* ---- lifecycle ---- */
 
-struct served *registration_open(const struct options *o, struct confman *client, struct loop *loop)
+struct service_registration *service_registration_open(const struct options *o,
+                                                       struct confman *client, struct loop *loop)
 {
     if (!option_text(o, "service"))
         return NULL;
-    struct served *s = mem_zero(&cli_heap, sizeof(*s));
-    *s = (struct served){ .o = o, .client = client, .loop = loop };
+    struct service_registration *s = mem_zero(&cli_heap, sizeof(*s));
+    *s = (struct service_registration){ .o = o, .client = client, .loop = loop };
     s->timer = (struct loop_timer){ .callback = look, .context = s };
-    s->look = (struct look){ .loop = loop, .done = on_probe_done, .context = s };
+    s->look = (struct health_check){ .loop = loop, .done = on_probe_done, .context = s };
     int status =
         health_check_parse_option(&s->look, option_text(o, "check"), option_number(o, "port"));
-    CHECK(status == EXIT_DONE); /* registration_validate_options has validated the option */
+    CHECK(status == EXIT_DONE); /* service_registration_validate_options has validated the option */
     return s;
 }
 
-void registration_start(struct served *s)
+void service_registration_start(struct service_registration *s)
 {
     if (!s)
         return;
@@ -130,7 +132,8 @@ void registration_start(struct served *s)
     loop_timer_set(s->loop, &s->timer, s->begun_ms + UNHEALTHY_INTERVAL_MS / 4);
 }
 
-void registration_set_ready_callback(struct served *s, served_ready *ready, void *context)
+void service_registration_set_ready_callback(struct service_registration *s, served_ready *ready,
+                                             void *context)
 {
     s->ready = ready;
     s->context = context;
@@ -138,7 +141,7 @@ void registration_set_ready_callback(struct served *s, served_ready *ready, void
         s->begun_ms = loop_clock_us() / 1000;
 }
 
-bool registration_is_check_failing(const struct served *s)
+bool service_registration_is_check_failing(const struct service_registration *s)
 {
     if (!s || !s->passed || !s->failures)
         return false;
@@ -146,13 +149,13 @@ bool registration_is_check_failing(const struct served *s)
            loop_clock_us() / 1000 - s->begun_ms > START_MARGIN_MS + 2 * s->slowest_ms;
 }
 
-void registration_on_child_exit(struct served *s, int id, int status)
+void service_registration_on_child_exit(struct service_registration *s, int id, int status)
 {
     if (s)
         health_check_on_child_exit(&s->look, id, status);
 }
 
-bool registration_deregister(struct served *s)
+bool service_registration_deregister(struct service_registration *s)
 {
     if (!s)
         return false;
@@ -165,9 +168,9 @@ bool registration_deregister(struct served *s)
     return was;
 }
 
-void registration_close(struct served *s)
+void service_registration_close(struct service_registration *s)
 {
-    (void)registration_deregister(s);
+    (void)service_registration_deregister(s);
     if (s)
         mem_free(&cli_heap, s, sizeof(*s));
 }

@@ -39,7 +39,7 @@ static bool is_ip(const char *host)
     return inet_pton(AF_INET, host, &ip) == 1 || inet_pton(AF_INET6, host, &ip) == 1;
 }
 
-static json_t *node_of(const struct keeper *k, const char *id, json_t *settings,
+static json_t *node_of(const struct cert_renewer *k, const char *id, json_t *settings,
                        struct arena *arena)
 {
     char host[HOST_NAME_MAX + 1] = "";
@@ -68,7 +68,7 @@ static int write_json(const char *dir, const char *name, json_t *value, uint64_t
 
 /* ---- gRPC's xDS bootstrap file (gRPC proposals A27, A29, A36) ---- */
 
-int sidecar_write_grpc_bootstrap(const struct keeper *k, struct arena *arena)
+int sidecar_write_grpc_bootstrap(const struct cert_renewer *k, struct arena *arena)
 {
     struct buf uri;
     uint64_t hash;

@@ -9,7 +9,7 @@
 #define CACHE_FILE "xds.cache"
 enum { SAVE_MS = 1000 };
 
-void relay_load_xds_cache(struct relay *r)
+void xds_relay_load_cache(struct relay *r)
 {
     struct span file = sidecar_read_file(r->sidecar->keeper.dir, CACHE_FILE, &r->turn), one;
     uint64_t sum;
@@ -23,7 +23,7 @@ void relay_load_xds_cache(struct relay *r)
     }
 }
 
-void relay_save_xds_cache(struct relay *r)
+void xds_relay_save_cache(struct relay *r)
 {
     struct buf body, file;
     r->save_ms = 0;
@@ -62,13 +62,13 @@ static struct span merge_with_cache(struct relay *r, const struct xds_response *
             xds_list_append(&r->turn, &out.resources, *found);
     }
     map_close(&by_name);
-    if (xds_type_is_full_state(news->type))
+    if (xds_type_responses_list_all_resources(news->type))
         out.resources = news->resources;
     return xds_encode_response(&out, &r->turn);
 }
 
-void relay_merge_into_cache(struct relay *r, const struct xds_response *news,
-                            const struct xds_list *names)
+void xds_relay_merge_into_cache(struct relay *r, const struct xds_response *news,
+                                const struct xds_list *names)
 {
     struct span all = merge_with_cache(r, news, names);
     buf_reset(&r->cache[news->type]);
@@ -77,10 +77,10 @@ void relay_merge_into_cache(struct relay *r, const struct xds_response *news,
         r->save_ms = loop_now_ms(r->loop) + SAVE_MS;
 }
 
-struct span relay_get_cached_response(struct relay *r, const struct xds_request *request)
+struct span xds_relay_get_cached_response(struct relay *r, const struct xds_request *request)
 {
     struct span all = buf_all(&r->cache[request->type]);
-    if (!all.len || xds_type_is_full_state(request->type))
+    if (!all.len || xds_type_responses_list_all_resources(request->type))
         return all;
     return merge_with_cache(r, &(struct xds_response){ .type = request->type }, &request->names);
 }

@@ -56,7 +56,7 @@ static void parse_log_line(struct relay *r, struct span line)
     count_call(r, result, what);
 }
 
-void relay_read_access_log(void *relay, int fd, int events)
+void xds_relay_read_access_log(void *relay, int fd, int events)
 {
     struct relay *r = relay;
     ssize_t n = read(fd, buf_room(&r->log, READ_BYTES), READ_BYTES);
@@ -68,7 +68,7 @@ void relay_read_access_log(void *relay, int fd, int events)
     buf_consume(&r->log, r->log.len - rest.len);
 }
 
-struct span relay_encode_requests_per_caller(struct relay *r)
+struct span xds_relay_encode_requests_per_caller(struct relay *r)
 {
     struct xds_request report = { .type = XDS_CALLERS };
     r->report_ms = 0;

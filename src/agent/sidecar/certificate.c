@@ -11,7 +11,7 @@
 enum { STEP_MS = 500 };
 
 /* Starts the --exec command. Returns its process ID, or 0. */
-static int start_exec_hook(struct keeper *k)
+static int start_exec_hook(struct cert_renewer *k)
 {
     char shell[] = "/bin/sh", option[] = "-c";
     int id;
@@ -24,17 +24,17 @@ static int start_exec_hook(struct keeper *k)
 
 static int renew_until_stopped(struct sidecar *s, int *relay)
 {
-    struct keeper *k = &s->keeper;
+    struct cert_renewer *k = &s->keeper;
     struct pollfd signals = { .fd = process_signals(), .events = POLLIN };
     int64_t told = 0;
     int running = 0, id, status, number;
     for (bool typed, ended;;) {
-        status = renewer_refresh_certs_if_due(k);
+        status = cert_renewer_refresh_certs_if_due(k);
         if (!k->held.chain.len && status != EXIT_DONE && status != EXIT_UNREACHABLE)
             return status;
         if (k->held.chain.len)
-            relay_ensure_running(s, relay);
-        if (renewer_has_valid_cert(k) && told != k->held.generation && !running) {
+            xds_relay_ensure_running(s, relay);
+        if (cert_renewer_has_valid_cert(k) && told != k->held.generation && !running) {
             told = k->held.generation;
             running = start_exec_hook(k);
             process_notify("READY=1");
@@ -55,17 +55,18 @@ static int renew_until_stopped(struct sidecar *s, int *relay)
 int sidecar_run_certificate_command(const struct options *o, struct arena *arena)
 {
     struct sidecar s = { .options = o, .arena = arena };
-    struct keeper *k = &s.keeper;
+    struct cert_renewer *k = &s.keeper;
     int relay = 0, ignored;
-    int status = renewer_open(k, o, arena);
+    int status = cert_renewer_open(k, o, arena);
     if (status == EXIT_DONE && !option_flag(o, "once"))
-        status = relay_open_listeners(&s, k->dir);
+        status = xds_relay_open_listeners(&s, k->dir);
     if (status == EXIT_DONE && !option_flag(o, "once"))
         status = sidecar_write_grpc_bootstrap(k, arena);
     if (status == EXIT_DONE && !option_text(o, "dir"))
         SIDECAR_LOG("the files are in %s", k->dir);
     if (status == EXIT_DONE)
-        status = option_flag(o, "once") ? renewer_renew_cert(k) : renew_until_stopped(&s, &relay);
+        status =
+            option_flag(o, "once") ? cert_renewer_renew_cert(k) : renew_until_stopped(&s, &relay);
     if (status == EXIT_DONE && option_flag(o, "once") && start_exec_hook(k))
         process_wait(&status);
     /* The relay process must exit too, because it has inherited the lock on the certificate
@@ -74,6 +75,6 @@ int sidecar_run_certificate_command(const struct options *o, struct arena *arena
         process_kill(relay);
         process_wait(&ignored);
     }
-    renewer_close(k);
+    cert_renewer_close(k);
     return status;
 }

@@ -75,12 +75,12 @@ static const char *folder_of(const char *dir, int64_t generation, struct arena *
     return arena_format(arena, "%s/now.%lld", dir, (long long)generation);
 }
 
-bool credentials_load(const char *dir, struct arena *arena, struct credentials *out)
+bool sidecar_load_tls_credentials(const char *dir, struct arena *arena, struct tls_credentials *out)
 {
     struct span state = sidecar_read_file(dir, "now/state", arena);
     struct span *texts[] = { &out->chain, &out->key, &out->roots, &out->crl };
     struct x509_cert_info facts;
-    *out = (struct credentials){ 0 };
+    *out = (struct tls_credentials){ 0 };
     bool good = number_read(span_cut(&state, ' '), &out->generation) &&
                 number_read(span_cut(&state, ' '), &out->version) &&
                 number_read(span_cut(&state, '\n'), &out->epoch);
@@ -90,7 +90,7 @@ bool credentials_load(const char *dir, struct arena *arena, struct credentials *
     }
     if (!good || !x509_parse_cert(out->chain, SPAN_NONE, arena, &facts) ||
         !x509_verify_signature(out->chain, out->chain, x509_sign(out->key, out->chain, arena))) {
-        *out = (struct credentials){ .generation = out->generation };
+        *out = (struct tls_credentials){ .generation = out->generation };
         return false;
     }
     out->from_s = facts.from_s;
@@ -99,7 +99,8 @@ bool credentials_load(const char *dir, struct arena *arena, struct credentials *
     return true;
 }
 
-bool credentials_store(const char *dir, const struct credentials *c, struct arena *arena)
+bool sidecar_store_tls_credentials(const char *dir, const struct tls_credentials *c,
+                                   struct arena *arena)
 {
     const struct span texts[FILES] = { c->chain, c->key, c->roots, c->crl,
                                        arena_format_span(

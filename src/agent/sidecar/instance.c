@@ -88,7 +88,8 @@ static int register_instance(struct sidecar *s)
 {
     int64_t epoch = s->shared->epoch;
     json_t *answer;
-    int status = renewer_send_request(&s->keeper, "/v1/register", registration(s, epoch), &answer);
+    int status =
+        cert_renewer_send_request(&s->keeper, "/v1/register", registration(s, epoch), &answer);
     const char *id = json_string_value(json_object_get(answer, "instance_id"));
     if (id && !s->instance[0])
         SIDECAR_LOG("registered as %s, with mutual TLS on port %d", id, s->mesh_port);
@@ -107,7 +108,7 @@ static int send_heartbeat(struct sidecar *s, const char *fault)
 {
     json_t *answer, *body = json_pack("{s:s,s:s,s:s*}", "instance_id", s->instance, "status",
                                       fault ? "critical" : "passing", "output", fault);
-    int status = renewer_send_request(&s->keeper, "/v1/heartbeat", body, &answer);
+    int status = cert_renewer_send_request(&s->keeper, "/v1/heartbeat", body, &answer);
     json_decref(answer);
     if (status == EXIT_REFUSED) /* the instance was deregistered in the meantime */
         s->instance[0] = 0;
@@ -119,7 +120,7 @@ static const char *unhealthy_reason(struct sidecar *s, bool envoy_runs)
     const char *path = option_text(s->options, "health");
     if (!envoy_runs)
         return "Envoy is not running";
-    if (!renewer_has_valid_cert(&s->keeper))
+    if (!cert_renewer_has_valid_cert(&s->keeper))
         return "its certificate has expired";
     if (s->app && sidecar_send_http(s->app, path ? "GET" : NULL, path, NULL) / 100 != 2)
         return path ? "the program does not answer its health check with 2xx"
@@ -151,8 +152,9 @@ bool sidecar_deregister(struct sidecar *s)
     s->shared->ready = false;
     if (!s->instance[0])
         return false;
-    if (renewer_send_request(&s->keeper, "/v1/deregister",
-                             json_pack("{s:s}", "instance_id", s->instance), &answer) != EXIT_DONE)
+    if (cert_renewer_send_request(&s->keeper, "/v1/deregister",
+                                  json_pack("{s:s}", "instance_id", s->instance),
+                                  &answer) != EXIT_DONE)
         SIDECAR_LOG("cannot deregister: %s", s->keeper.why);
     json_decref(answer);
     return true;

@@ -143,7 +143,7 @@ static void handle_ack(struct link *l, const struct xds_request *q)
          * holds the resources of one stream, but a gRPC client opens several streams with different
          * resources. */
         if (r->sidecar->admin)
-            relay_merge_into_cache(r, &response, &q->names);
+            xds_relay_merge_into_cache(r, &response, &q->names);
         buf_reset(sent);
     }
 }
@@ -183,7 +183,7 @@ static void from_member(struct link *l, struct span message)
 
 static struct span secrets_response(struct relay *r, const struct xds_request *q)
 {
-    const struct credentials *c = &r->credentials;
+    const struct tls_credentials *c = &r->credentials;
     struct xds_response response = { .type = XDS_SECRET,
                                      .version = secrets_nonce(r),
                                      .nonce = secrets_nonce(r) };
@@ -206,7 +206,7 @@ static void respond_locally(struct link *l)
         if (!s->owed || !xds_decode_request(buf_all(&s->request), false, &r->turn, &q))
             continue;
         struct span message =
-            type == XDS_SECRET ? secrets_response(r, &q) : relay_get_cached_response(r, &q);
+            type == XDS_SECRET ? secrets_response(r, &q) : xds_relay_get_cached_response(r, &q);
         s->owed = false;
         if (message.len)
             send_message(&l->client, message);
@@ -322,7 +322,7 @@ static void on_member_event(void *context, const struct dial_event *news)
 
 static bool dial_member(struct link *l)
 {
-    const struct keeper *k = &l->relay->sidecar->keeper;
+    const struct cert_renewer *k = &l->relay->sidecar->keeper;
     const char *member = k->members[l->at % k->n_members];
     struct tls_options tls = { .cert_file = k->chain_file,
                                .key_file = k->key_file,
@@ -333,7 +333,7 @@ static bool dial_member(struct link *l)
     bool refused;
     snprintf(l->why, sizeof(l->why), "it does not answer");
     if (tcp_parse(member, &named, NULL) != ERR_OK ||
-        (renewer_uses_tls(k, member) && tls_context_open(&tls, &l->tls, l->why) != ERR_OK))
+        (cert_renewer_uses_tls(k, member) && tls_context_open(&tls, &l->tls, l->why) != ERR_OK))
         return false;
     if (!named.host[0])
         snprintf(named.host, sizeof(named.host), "127.0.0.1");
@@ -514,14 +514,14 @@ static void tick(void *context)
     int64_t now = loop_now_ms(r->loop);
     if (r->credentials.generation < r->sidecar->shared->generation || !r->credentials.chain.len) {
         arena_reset(&r->memory);
-        credentials_load(r->sidecar->keeper.dir, &r->memory, &r->credentials);
+        sidecar_load_tls_credentials(r->sidecar->keeper.dir, &r->memory, &r->credentials);
         for (struct link *l = r->links; l; l = l->next)
             l->subscriptions[XDS_SECRET].owed = true;
     }
     if (r->save_ms && now >= r->save_ms)
-        relay_save_xds_cache(r);
+        xds_relay_save_cache(r);
     if (r->report_ms && now >= r->report_ms && r->links && r->links->live)
-        send_message(&r->links->member, relay_encode_requests_per_caller(r));
+        send_message(&r->links->member, xds_relay_encode_requests_per_caller(r));
     loop_timer_set(r->loop, &r->tick, now + TICK_MS);
 }
 
@@ -546,16 +546,16 @@ static int relay_run(void *sidecar)
         buf_text(&r.token, s->options->token);
     else
         login_find_token(s->options, s->options->endpoint, &r.token);
-    relay_load_xds_cache(&r);
+    xds_relay_load_cache(&r);
     loop_on_signal(r.loop, on_signal, r.loop);
     loop_watch(r.loop, s->xds_fd, LOOP_READ, guest_open, &r);
     if (s->app)
-        loop_watch(r.loop, s->callers_fd, LOOP_READ, relay_read_access_log, &r);
+        loop_watch(r.loop, s->callers_fd, LOOP_READ, xds_relay_read_access_log, &r);
     if (option_text_if_declared(s->options, "status"))
-        loop_watch(r.loop, s->status_fd, LOOP_READ, relay_accept_status_conn, &r);
+        loop_watch(r.loop, s->status_fd, LOOP_READ, xds_relay_accept_status_conn, &r);
     tick(&r);
     loop_run(r.loop, on_iteration, &r, 0);
-    relay_save_xds_cache(&r);
+    xds_relay_save_cache(&r);
     return EXIT_DONE;
 }
 
@@ -570,7 +570,7 @@ static int listen_at(const char *address, int *fd)
     return EXIT_DONE;
 }
 
-int relay_open_listeners(struct sidecar *s, const char *dir)
+int xds_relay_open_listeners(struct sidecar *s, const char *dir)
 {
     s->shared =
         mmap(NULL, sizeof(*s->shared), PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
@@ -583,12 +583,12 @@ int relay_open_listeners(struct sidecar *s, const char *dir)
                : status;
 }
 
-void relay_ensure_running(struct sidecar *s, int *process)
+void xds_relay_ensure_running(struct sidecar *s, int *process)
 {
     s->shared->generation = s->keeper.held.generation;
     if (*process)
         return;
-    renewer_disconnect(&s->keeper);
+    cert_renewer_disconnect(&s->keeper);
     if (process_fork(relay_run, s, process) != ERR_OK)
         *process = 0;
 }

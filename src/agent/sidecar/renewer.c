@@ -27,12 +27,12 @@ enum {
 
 /* ---- requests to members ---- */
 
-bool renewer_has_valid_cert(const struct keeper *k)
+bool cert_renewer_has_valid_cert(const struct cert_renewer *k)
 {
     return k->held.until_s > loop_wall_now_ms() / 1000;
 }
 
-bool renewer_uses_tls(const struct keeper *k, const char *member)
+bool cert_renewer_uses_tls(const struct cert_renewer *k, const char *member)
 {
     struct tcp_address a;
     bool https = false;
@@ -40,7 +40,7 @@ bool renewer_uses_tls(const struct keeper *k, const char *member)
            (https || k->options->cacert || k->options->insecure_skip_verify);
 }
 
-void renewer_disconnect(struct keeper *k)
+void cert_renewer_disconnect(struct cert_renewer *k)
 {
     if (k->client)
         client_close(k->client);
@@ -49,18 +49,18 @@ void renewer_disconnect(struct keeper *k)
 
 /* Sends a request to the current member. If as_service is set and the connection uses TLS, the
  * service's certificate authenticates it; otherwise the credentials in the options do. */
-static int request_member(struct keeper *k, bool as_service, const char *path, struct span body,
-                          json_t **answer)
+static int request_member(struct cert_renewer *k, bool as_service, const char *path,
+                          struct span body, json_t **answer)
 {
     char why[JSONR_WHY_MAX];
     struct span text = SPAN_NONE;
     if (k->as_service != as_service)
-        renewer_disconnect(k);
+        cert_renewer_disconnect(k);
     k->as_service = as_service;
     k->asking = *k->options;
     k->asking.endpoint = k->members[k->member];
     k->asking.quiet = true;
-    if (as_service && renewer_uses_tls(k, k->asking.endpoint)) {
+    if (as_service && cert_renewer_uses_tls(k, k->asking.endpoint)) {
         k->asking.cert = k->chain_file;
         k->asking.key = k->key_file;
         k->asking.token = "";
@@ -84,12 +84,12 @@ static int request_member(struct keeper *k, bool as_service, const char *path, s
         status = EXIT_UNREACHABLE;
     json_decref(*answer);
     *answer = NULL;
-    renewer_disconnect(k);
+    cert_renewer_disconnect(k);
     return status;
 }
 
-static int request_any_member(struct keeper *k, bool as_service, const char *path, json_t *body,
-                              json_t **answer)
+static int request_any_member(struct cert_renewer *k, bool as_service, const char *path,
+                              json_t *body, json_t **answer)
 {
     struct buf text;
     int status = EXIT_UNREACHABLE;
@@ -101,8 +101,8 @@ static int request_any_member(struct keeper *k, bool as_service, const char *pat
     snprintf(k->why, sizeof(k->why), "no member answers");
     /* While the whole cluster is unreachable, tries only one member per call, because the caller
      * must keep supervising its child processes. */
-    for (size_t tries = k->away && renewer_has_valid_cert(k) ? 1
-                                                             : k->n_members + (k->client != NULL);
+    for (size_t tries =
+             k->away && cert_renewer_has_valid_cert(k) ? 1 : k->n_members + (k->client != NULL);
          tries && status == EXIT_UNREACHABLE; tries--) {
         status = request_member(k, as_service, path, buf_all(&text), answer);
         if (status == EXIT_UNREACHABLE)
@@ -113,9 +113,10 @@ static int request_any_member(struct keeper *k, bool as_service, const char *pat
     return status;
 }
 
-int renewer_send_request(struct keeper *k, const char *path, json_t *body, json_t **answer)
+int cert_renewer_send_request(struct cert_renewer *k, const char *path, json_t *body,
+                              json_t **answer)
 {
-    return request_any_member(k, renewer_has_valid_cert(k), path, body, answer);
+    return request_any_member(k, cert_renewer_has_valid_cert(k), path, body, answer);
 }
 
 /* ---- certificates ---- */
@@ -133,9 +134,9 @@ static void check_clock(const json_t *answer)
 
 /* Writes the certificate, roots and revocation list from a response to a new folder on disk. A
  * response from a lagging member must not bring back an older revocation list. */
-static bool store_credentials(struct keeper *k, const json_t *answer)
+static bool store_credentials(struct cert_renewer *k, const json_t *answer)
 {
-    struct credentials next = k->held;
+    struct tls_credentials next = k->held;
     next.generation++;
     if (json_object_get(answer, "chain")) {
         next.chain = jsonr_get_text(answer, "chain");
@@ -149,16 +150,16 @@ static bool store_credentials(struct keeper *k, const json_t *answer)
         next.crl = jsonr_get_text(answer, "crl");
     }
     snprintf(k->why, sizeof(k->why), "it cannot be stored");
-    if (!next.roots.len || !credentials_store(k->dir, &next, &k->scratch))
+    if (!next.roots.len || !sidecar_store_tls_credentials(k->dir, &next, &k->scratch))
         return false;
-    renewer_disconnect(k);
+    cert_renewer_disconnect(k);
     arena_reset(&k->memory);
     k->next_key = k->request = SPAN_NONE;
-    return credentials_load(k->dir, &k->memory, &k->held);
+    return sidecar_load_tls_credentials(k->dir, &k->memory, &k->held);
 }
 
-static int request_certificate(struct keeper *k, bool as_service, const char *proof, json_t *value,
-                               json_t **answer)
+static int request_certificate(struct cert_renewer *k, bool as_service, const char *proof,
+                               json_t *value, json_t **answer)
 {
     json_t *body =
         json_pack("{s:s,s:s%}", "service", mesh_format_name("", k->name, &k->scratch).data, "csr",
@@ -171,22 +172,22 @@ static int request_certificate(struct keeper *k, bool as_service, const char *pr
 /* Renews the certificate, signing the request with the old key as proof of identity. A server may
  * require a TLS client certificate, or reject the old one as revoked, so the request is tried both
  * with and without presenting it. */
-static int renew_with_old_cert(struct keeper *k, json_t **answer)
+static int renew_with_old_cert(struct cert_renewer *k, json_t **answer)
 {
     struct buf signature;
     buf_open(&signature, &cli_heap);
     base64_encode(x509_sign(k->held.key, k->request, &k->scratch), false, &signature);
     json_t *old = json_pack("{s:s%,s:s%}", "chain", k->held.chain.data, k->held.chain.len,
                             "signature", signature.data, signature.len);
-    int status = request_certificate(k, renewer_has_valid_cert(k), "old", old, answer);
-    if (status == EXIT_UNREACHABLE && renewer_has_valid_cert(k))
+    int status = request_certificate(k, cert_renewer_has_valid_cert(k), "old", old, answer);
+    if (status == EXIT_UNREACHABLE && cert_renewer_has_valid_cert(k))
         status = request_certificate(k, false, "old", old, answer);
     json_decref(old);
     buf_close(&signature);
     return status;
 }
 
-static int request_with_join_token(struct keeper *k, json_t **answer)
+static int request_with_join_token(struct cert_renewer *k, json_t **answer)
 {
     const char *variable = getenv("CONFMAN_MESH_JOIN");
     struct span text = span_text(variable ? variable : "");
@@ -201,7 +202,7 @@ static int request_with_join_token(struct keeper *k, json_t **answer)
     return status;
 }
 
-static void log_renewal_failure(struct keeper *k, const char *before)
+static void log_renewal_failure(struct cert_renewer *k, const char *before)
 {
     int64_t left_s = k->held.until_s - loop_wall_now_ms() / 1000;
     if (k->away && loop_lasting_ms() < k->warn_ms)
@@ -214,7 +215,7 @@ static void log_renewal_failure(struct keeper *k, const char *before)
         SIDECAR_LOG("cannot get a certificate: %s%s", before, k->why);
 }
 
-int renewer_renew_cert(struct keeper *k)
+int cert_renewer_renew_cert(struct cert_renewer *k)
 {
     json_t *answer = NULL;
     const char *before = "";
@@ -242,7 +243,7 @@ int renewer_renew_cert(struct keeper *k)
 }
 
 /* Polls for new roots and revocation lists. Each step of a CA rotation triggers a renewal. */
-static void poll_trust(struct keeper *k)
+static void poll_trust(struct cert_renewer *k)
 {
     json_t *answer;
     const char *path =
@@ -250,11 +251,11 @@ static void poll_trust(struct keeper *k)
     /* Move to the next member at random intervals. A member that is cut off from the cluster still
      * answers polls, but never reports new roots or revocations. */
     if (loop_random() % POLLS_PER_MEMBER == 0) {
-        renewer_disconnect(k);
+        cert_renewer_disconnect(k);
         k->member = (k->member + 1) % k->n_members;
     }
-    int status = renewer_send_request(k, path, NULL, &answer);
-    if (status == EXIT_UNREACHABLE && renewer_has_valid_cert(k)) {
+    int status = cert_renewer_send_request(k, path, NULL, &answer);
+    if (status == EXIT_UNREACHABLE && cert_renewer_has_valid_cert(k)) {
         status = request_any_member(k, false, path, NULL, &answer);
         if (status == EXIT_DONE && json_object_get(answer, "roots"))
             /* The poll failed with the service's certificate but succeeded without it. The
@@ -270,17 +271,17 @@ static void poll_trust(struct keeper *k)
     k->poll_ms = loop_lasting_ms() + POLL_MS;
 }
 
-int renewer_refresh_certs_if_due(struct keeper *k)
+int cert_renewer_refresh_certs_if_due(struct cert_renewer *k)
 {
     arena_reset(&k->scratch);
     if (k->held.chain.len && loop_lasting_ms() >= k->poll_ms)
         poll_trust(k);
-    return loop_lasting_ms() >= k->renew_ms ? renewer_renew_cert(k) : EXIT_DONE;
+    return loop_lasting_ms() >= k->renew_ms ? cert_renewer_renew_cert(k) : EXIT_DONE;
 }
 
 /* ---- opening ---- */
 
-static const char *default_dir(const struct keeper *k, struct arena *arena)
+static const char *default_dir(const struct cert_renewer *k, struct arena *arena)
 {
     const char *state = getenv("XDG_STATE_HOME"), *home = getenv("HOME");
     if (!state || !state[0])
@@ -290,7 +291,7 @@ static const char *default_dir(const struct keeper *k, struct arena *arena)
                         (long long)option_number_if_declared(k->options, "port"));
 }
 
-static int open_dir(struct keeper *k, struct arena *arena)
+static int open_dir(struct cert_renewer *k, struct arena *arena)
 {
     const char *dir = option_text_or(k->options, "dir", default_dir(k, arena));
     char *absolute = arena_alloc(arena, PATH_MAX);
@@ -315,11 +316,11 @@ static int open_dir(struct keeper *k, struct arena *arena)
                      e == ERR_LOCKED ? "another process uses it" : file_why());
 }
 
-int renewer_open(struct keeper *k, const struct options *o, struct arena *arena)
+int cert_renewer_open(struct cert_renewer *k, const struct options *o, struct arena *arena)
 {
     struct mesh_name held;
     struct span domain;
-    *k = (struct keeper){ .options = o, .poll_ms = loop_lasting_ms() + POLL_MS };
+    *k = (struct cert_renewer){ .options = o, .poll_ms = loop_lasting_ms() + POLL_MS };
     alloc_heap(&k->wiping);
     k->wiping.wipes = true;
     arena_open(&k->memory, &k->wiping);
@@ -340,20 +341,20 @@ int renewer_open(struct keeper *k, const struct options *o, struct arena *arena)
     } while (rest.len);
     k->member = loop_random() % k->n_members;
     int status = open_dir(k, arena);
-    if (status != EXIT_DONE || !credentials_load(k->dir, &k->memory, &k->held))
+    if (status != EXIT_DONE || !sidecar_load_tls_credentials(k->dir, &k->memory, &k->held))
         return status;
     if (!mesh_parse_spiffe_id(k->held.uri, &domain, &held) || !mesh_name_equal(held, k->name))
         return cli_error(EXIT_USAGE, "--dir %s holds the certificate of %.*s", k->dir,
                          SPAN_ARG(k->held.uri));
     /* If the stored certificate is still valid, delay its renewal until the first poll, so that
      * startup does not wait for the cluster. Otherwise renew it at once. */
-    k->renew_ms = renewer_has_valid_cert(k) ? k->poll_ms : 0;
+    k->renew_ms = cert_renewer_has_valid_cert(k) ? k->poll_ms : 0;
     return EXIT_DONE;
 }
 
-void renewer_close(struct keeper *k)
+void cert_renewer_close(struct cert_renewer *k)
 {
-    renewer_disconnect(k);
+    cert_renewer_disconnect(k);
     if (k->lock)
         file_close(k->lock);
     arena_close(&k->memory);

@@ -189,7 +189,7 @@ static bool envoy_listens(const struct sidecar *s)
 static void step(struct supervisor *v)
 {
     struct sidecar *s = &v->sidecar;
-    relay_ensure_running(s, &v->relay);
+    xds_relay_ensure_running(s, &v->relay);
     if (!v->envoy && loop_lasting_ms() >= v->envoy_ms) {
         v->envoy = spawn(exec_envoy, v);
         v->envoy_ms = loop_lasting_ms();
@@ -206,14 +206,15 @@ static void step(struct supervisor *v)
 
 static void supervise(struct supervisor *v)
 {
-    struct keeper *k = &v->sidecar.keeper;
+    struct cert_renewer *k = &v->sidecar.keeper;
     for (; !v->stops; poll_events(v)) {
         /* Skip certificate renewal while Envoy is starting and the certificate is still valid, so
          * that slow cluster members cannot delay the start. */
         bool starting = !v->serving && loop_lasting_ms() - v->envoy_ms < START_MS;
-        int status =
-            starting && renewer_has_valid_cert(k) ? EXIT_DONE : renewer_refresh_certs_if_due(k);
-        if (renewer_has_valid_cert(k) || v->started) {
+        int status = starting && cert_renewer_has_valid_cert(k)
+                         ? EXIT_DONE
+                         : cert_renewer_refresh_certs_if_due(k);
+        if (cert_renewer_has_valid_cert(k) || v->started) {
             step(v);
         } else if (status != EXIT_DONE && status != EXIT_UNREACHABLE) {
             v->status = status;
@@ -303,7 +304,7 @@ static int open_channels(struct sidecar *s)
     if (s->callers_fd < 0)
         return cli_error(EXIT_USAGE, "--dir %s: %s", s->keeper.dir, strerror(errno));
     s->admin = arena_format(s->arena, "unix:/proc/self/fd/%d/admin.sock", dir);
-    return relay_open_listeners(s, arena_format(s->arena, "/proc/self/fd/%d", dir));
+    return xds_relay_open_listeners(s, arena_format(s->arena, "/proc/self/fd/%d", dir));
 }
 
 int run_sidecar(const struct options *o, struct arena *arena)
@@ -316,7 +317,7 @@ int run_sidecar(const struct options *o, struct arena *arena)
         return status;
     v.signals = process_signals();
     rendered_open(&s->variables);
-    status = renewer_open(&s->keeper, o, arena);
+    status = cert_renewer_open(&s->keeper, o, arena);
     if (status == EXIT_DONE)
         status = open_channels(s);
     if (status == EXIT_DONE)
@@ -331,6 +332,6 @@ int run_sidecar(const struct options *o, struct arena *arena)
         status = v.status;
     }
     rendered_close(&s->variables);
-    renewer_close(&s->keeper);
+    cert_renewer_close(&s->keeper);
     return status;
 }

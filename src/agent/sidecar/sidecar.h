@@ -31,7 +31,7 @@ int sidecar_read_trimmed_file(const char *path, struct arena *arena, struct span
 
 /* A service's certificate chain, private key, root certificates and revocation list, as stored in
  * the folder "now" of the sidecar's directory. */
-struct credentials {
+struct tls_credentials {
     struct span chain, key, roots, crl;
     /* Incremented at each update; the symlink "now" points to the folder "now.GENERATION". */
     int64_t generation;
@@ -41,8 +41,10 @@ struct credentials {
     int64_t from_s, until_s;
     struct span uri;
 };
-bool credentials_load(const char *dir, struct arena *arena, struct credentials *out);
-bool credentials_store(const char *dir, const struct credentials *c, struct arena *arena);
+bool sidecar_load_tls_credentials(const char *dir, struct arena *arena,
+                                  struct tls_credentials *out);
+bool sidecar_store_tls_credentials(const char *dir, const struct tls_credentials *c,
+                                   struct arena *arena);
 
 /* ---- the certificate renewer, which also sends the sidecar's other requests to the cluster
  * ---- */
@@ -51,7 +53,7 @@ enum { RENEWER_MEMBERS_MAX = 32 };
 
 /* The certificate renewer. It holds the service's credentials and a connection to one cluster
  * member. */
-struct keeper {
+struct cert_renewer {
     const struct options *options;
     struct mesh_name name;
     const char *dir, *chain_file, *key_file; /* absolute paths */
@@ -66,28 +68,29 @@ struct keeper {
     char why[400]; /* the last error message */
     struct alloc wiping;
     /* The memory arena holds the current credentials; scratch is reset by each
-     * renewer_refresh_certs_if_due. */
+     * cert_renewer_refresh_certs_if_due. */
     struct arena memory, scratch;
-    struct credentials held;
+    struct tls_credentials held;
     /* The new private key and its signing request (CSR). They are kept until a certificate arrives,
      * so that retries are identical. */
     struct span next_key, request;
     int64_t renew_ms, poll_ms, warn_ms;
 };
 
-int renewer_open(struct keeper *renewer, const struct options *o, struct arena *arena);
-void renewer_close(struct keeper *renewer);
+int cert_renewer_open(struct cert_renewer *renewer, const struct options *o, struct arena *arena);
+void cert_renewer_close(struct cert_renewer *renewer);
 /* True if a certificate is held and has not expired. */
-bool renewer_has_valid_cert(const struct keeper *renewer);
+bool cert_renewer_has_valid_cert(const struct cert_renewer *renewer);
 /* Fetches new root certificates and revocation lists, and renews the certificate, each when it is
  * due. Returns the exit status of a failed renewal, else EXIT_DONE. */
-int renewer_refresh_certs_if_due(struct keeper *renewer);
-int renewer_renew_cert(struct keeper *renewer);
+int cert_renewer_refresh_certs_if_due(struct cert_renewer *renewer);
+int cert_renewer_renew_cert(struct cert_renewer *renewer);
 /* Sends an HTTP request to the cluster, trying one member after another. It is a POST of body,
  * which this function releases, or a GET if body is NULL. The caller must json_decref *answer. */
-int renewer_send_request(struct keeper *renewer, const char *path, json_t *body, json_t **answer);
-void renewer_disconnect(struct keeper *renewer);
-bool renewer_uses_tls(const struct keeper *renewer, const char *member);
+int cert_renewer_send_request(struct cert_renewer *renewer, const char *path, json_t *body,
+                              json_t **answer);
+void cert_renewer_disconnect(struct cert_renewer *renewer);
+bool cert_renewer_uses_tls(const struct cert_renewer *renewer, const char *member);
 
 /* ---- the sidecar ---- */
 
@@ -104,7 +107,7 @@ struct sidecar_shared {
 struct sidecar {
     const struct options *options;
     struct arena *arena;
-    struct keeper keeper;
+    struct cert_renewer keeper;
     struct sidecar_shared *shared;
     /* id names the instance; the other strings are socket addresses. */
     const char *id, *app, *inbound, *proxy, *admin;
@@ -123,7 +126,7 @@ struct sidecar {
 /* Chooses the ports, writes Envoy's bootstrap file and sets the application's environment variables
  * (bootstrap.c). */
 int sidecar_prepare_envoy(struct sidecar *s);
-int sidecar_write_grpc_bootstrap(const struct keeper *renewer, struct arena *arena);
+int sidecar_write_grpc_bootstrap(const struct cert_renewer *renewer, struct arena *arena);
 
 /* ---- instance.c ---- */
 /* Makes a blocking HTTP request and returns the status code, or 0 on failure. If method is NULL,
@@ -148,7 +151,7 @@ struct relay {
     struct loop *loop;
     /* The arena `turn` is reset at each event loop iteration; `memory` holds the credentials. */
     struct arena turn, memory;
-    struct credentials credentials;
+    struct tls_credentials credentials;
     struct link *links;
     struct guest *guests;
     struct loop_timer tick;
@@ -168,16 +171,16 @@ struct relay {
 };
 
 /* Creates the shared memory and listens on the unix socket dir/xds.sock. */
-int relay_open_listeners(struct sidecar *s, const char *dir);
+int xds_relay_open_listeners(struct sidecar *s, const char *dir);
 /* Forks the relay process if *pid is 0, and stores its process ID there. */
-void relay_ensure_running(struct sidecar *s, int *pid);
-void relay_load_xds_cache(struct relay *r);
-void relay_save_xds_cache(struct relay *r);
+void xds_relay_ensure_running(struct sidecar *s, int *pid);
+void xds_relay_load_cache(struct relay *r);
+void xds_relay_save_cache(struct relay *r);
 /* Merges an xDS response that Envoy has acknowledged into the cache. `names` lists the resources
  * that Envoy subscribes to. */
-void relay_merge_into_cache(struct relay *r, const struct xds_response *response,
-                            const struct xds_list *names);
-struct span relay_get_cached_response(struct relay *r, const struct xds_request *request);
-void relay_read_access_log(void *relay, int fd, int events);
-struct span relay_encode_requests_per_caller(struct relay *r);
-void relay_accept_status_conn(void *relay, int fd, int events);
+void xds_relay_merge_into_cache(struct relay *r, const struct xds_response *response,
+                                const struct xds_list *names);
+struct span xds_relay_get_cached_response(struct relay *r, const struct xds_request *request);
+void xds_relay_read_access_log(void *relay, int fd, int events);
+struct span xds_relay_encode_requests_per_caller(struct relay *r);
+void xds_relay_accept_status_conn(void *relay, int fd, int events);

@@ -94,7 +94,7 @@ static void on_ready(void *context, int fd, int events)
     }
 }
 
-void relay_accept_status_conn(void *relay, int fd, int events)
+void xds_relay_accept_status_conn(void *relay, int fd, int events)
 {
     struct relay *r = relay;
     int accepted = tcp_accept(fd);

@@ -214,7 +214,7 @@ static enum origin position_read(struct runner *r, const char *text)
     struct span position = span_of(text, strcspn(text, "+"));
     struct feed_cursor *cursor = &r->cursor;
     struct buf ours;
-    sink_format_position_prefix(&r->target, &ours);
+    sink_format_feed_position_prefix(&r->target, &ours);
     enum origin origin = position.len ? OTHER_CLUSTER : NO_POSITION;
     if (position.len >= ours.len && span_starts(position, span_text(r->target.cluster)))
         origin = span_starts(position, buf_all(&ours)) ? THIS_SINK : OTHER_SCOPE;
@@ -289,7 +289,7 @@ static int write_batch(struct runner *r, enum sink_phase phase, const struct fee
     struct target *t = &r->target;
     struct buf position;
     bool at_cursor = phase == PHASE_CHANGES || phase == PHASE_SNAPSHOT_END;
-    sink_format_position_prefix(&r->target, &position);
+    sink_format_feed_position_prefix(&r->target, &position);
     if (at_cursor)
         feed_cursor_format(&r->cursor, &position);
     else
@@ -471,7 +471,7 @@ static int snapshot_page(struct runner *r, struct feed_page *page)
  * cluster has. Sets *gaps if the target lacks a config or flag. */
 static int compare(struct runner *r, bool any_version, bool *gaps)
 {
-    const struct sink_set *content = &r->target.content;
+    const struct sink_entries *content = &r->target.content;
     struct feed_page page = { .more = true };
     *gaps = false;
     buf_reset(&r->from);
@@ -485,7 +485,7 @@ static int compare(struct runner *r, bool any_version, bool *gaps)
         for (size_t i = 0; i < page.n; i++) {
             const struct feed_change *c = &page.changes[i];
             struct sink_entry *e = sink_entries_find(content, c);
-            if (e && (any_version || sink_entry_has_same_version(&r->target, e, c)))
+            if (e && (any_version || sink_entry_matches_change_version(&r->target, e, c)))
                 e->verified = true;
             *gaps = *gaps || !e || !e->present;
         }
@@ -643,8 +643,8 @@ static void schedule_comparison(struct runner *r, int64_t start_ms)
     int64_t check_s = r->target.settings->check_s;
     int64_t now_ms = loop_lasting_ms();
     if (check_s < 0)
-        sink_schedule_next(&r->comparisons, start_ms, now_ms, COMPARE_DEFAULT_S * 1000,
-                           COMPARE_PAUSE_FACTOR);
+        sink_schedule_next_task_run(&r->comparisons, start_ms, now_ms, COMPARE_DEFAULT_S * 1000,
+                                    COMPARE_PAUSE_FACTOR);
     else
         r->comparisons.due_ms = check_s ? now_ms + check_s * 1000 : INT64_MAX;
     r->session.report.repairing = 0;
@@ -754,8 +754,8 @@ static int check_target(struct runner *r)
     if (start_ms < r->checks.due_ms)
         return EXIT_DONE;
     int status = run_target_op(r, r->ops->check);
-    sink_schedule_next(&r->checks, start_ms, loop_lasting_ms(), CHECK_MS,
-                       status == EXIT_DONE ? CHECK_PAUSE_FACTOR : 0);
+    sink_schedule_next_task_run(&r->checks, start_ms, loop_lasting_ms(), CHECK_MS,
+                                status == EXIT_DONE ? CHECK_PAUSE_FACTOR : 0);
     bool unchecked = r->target.incomparable || r->target.forgets || !r->target.settings->check_s;
     r->unreported |= unchecked != r->session.report.unchecked;
     r->session.report.unchecked = unchecked;

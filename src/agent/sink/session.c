@@ -210,7 +210,7 @@ static int read_report(struct session *s)
     return status;
 }
 
-int sink_session_peek_status(struct session *s, bool *active)
+int sink_session_read_status_without_lease(struct session *s, bool *active)
 {
     arena_reset(&s->arena);
     struct pb_range_request range = { .key = key_of(s, FEED_STATUS) };

@@ -30,7 +30,7 @@ struct target {
     struct alloc heap;
     /* arena is reset when the target is closed, scratch after each operation. */
     struct arena arena, scratch;
-    struct sink_fault fault;
+    struct sink_error fault;
     void *connection;
     /* The change feed position that is stored at the target; "" if there is none. */
     char position[POSITION_MAX];
@@ -63,7 +63,7 @@ struct target {
     int64_t asked_ms;        /* when Redis's sentinels or a webhook's position were last queried */
     struct sink_batch batch; /* The input of the write and refresh operations. */
     /* The target's configs and flags, as returned by the list operation. */
-    struct sink_set content;
+    struct sink_entries content;
 };
 
 /* An operation on a sink's target. It blocks, and runs on a worker thread. After it fails, the only
@@ -108,8 +108,8 @@ bool sink_entry_is_up_to_date(struct target *t, const struct sink_entry *e,
 /* True if the target's entry `e` was written by a sink from the change `c`. The version numbers
  * must match, and so must either the timestamps or the values. One of those two is enough, because
  * a user may have edited the value, or an SQL trigger may have changed the timestamp. */
-bool sink_entry_has_same_version(struct target *t, const struct sink_entry *e,
-                                 const struct feed_change *c);
+bool sink_entry_matches_change_version(struct target *t, const struct sink_entry *e,
+                                       const struct feed_change *c);
 /* True if the listed entry is present, and is selected by the sink's settings. */
 bool sink_entry_is_in_scope(const struct target *t, const struct sink_entry *e);
 /* Returns the first entry, starting at e, that is present and selected by the sink's settings, or
@@ -121,21 +121,21 @@ const struct sink_entry *sink_first_unverified_entry(const struct target *t);
 /* Adds a message that was read from Redis or Kafka to t->content. c names its config or flag. */
 struct sink_entry *sink_add_entry_from_message(struct target *t, struct feed_change *c,
                                                struct span message);
-uint64_t sink_target_message_digest(struct target *t, const struct feed_change *c);
+uint64_t sink_compute_change_message_digest(struct target *t, const struct feed_change *c);
 void sink_set_feed_position(char position[POSITION_MAX], struct span text);
 /* Opens the buffer `out` and writes the start of a feed position, "CLUSTER:SCOPE:". SCOPE is a
  * checksum of the settings that select the data (prefix, environments, flags), because changing
  * them requires a snapshot. */
-void sink_format_position_prefix(const struct target *t, struct buf *out);
+void sink_format_feed_position_prefix(const struct target *t, struct buf *out);
 /* Records the error that the feed position stored at the target is not the expected one. Returns
  * false. */
-bool sink_report_position_mismatch(struct target *t);
+bool sink_set_feed_position_mismatch_error(struct target *t);
 /* Returns false and records an error if another cluster wrote the given feed position and the
  * "overwrite" setting is off. */
 bool sink_target_check_same_cluster(struct target *t, const char *position);
 /* Connects to the Redis server at a URL. `confman import` uses this function too. */
 struct redis *redis_open_url(const struct sink_url *url, const char *password, const char *ca_file,
-                             int64_t timeout_s, struct alloc *alloc, struct sink_fault *fault);
+                             int64_t timeout_s, struct alloc *alloc, struct sink_error *fault);
 
 /* ---- the session with the confman server ---- */
 
@@ -177,7 +177,7 @@ void sink_session_init(struct session *s, const struct options *o,
 void sink_session_free(struct session *s);
 /* Reads the sink's last status report without acquiring the lease. Sets *active if a runner holds
  * the lease and does not report an error. */
-int sink_session_peek_status(struct session *s, bool *active);
+int sink_session_read_status_without_lease(struct session *s, bool *active);
 /* Tries to become the sink's active runner by attaching its runner key to a new lease. On success,
  * reads the sink's last status report. */
 int sink_session_acquire_lease(struct session *s);

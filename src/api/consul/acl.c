@@ -12,12 +12,12 @@ static const char *const policies[ACL_POLICIES] = { "read", "list", "write", "de
 
 enum level { NONE, READ, WRITE };
 
-static void omit(struct acl *a, const char *rule, const char *why)
+static void omit(struct consul_acl *a, const char *rule, const char *why)
 {
     VEC_PUSH(&a->omissions, a->arena->alloc, ((struct acl_omission){ rule, why }));
 }
 
-static void omit_rule(struct acl *a, const struct acl_rule *r, const char *why)
+static void omit_rule(struct consul_acl *a, const struct acl_rule *r, const char *why)
 {
     omit(a,
          arena_format(a->arena, "%s%s \"%.*s\" %s of %s", kinds[r->kind],
@@ -26,7 +26,7 @@ static void omit_rule(struct acl *a, const struct acl_rule *r, const char *why)
          why);
 }
 
-static void add_rule(struct acl *a, struct acl_rule rule)
+static void add_rule(struct consul_acl *a, struct acl_rule rule)
 {
     VEC_PUSH(&a->rules, a->arena->alloc, rule);
 }
@@ -44,7 +44,7 @@ static json_t *block_at(json_t *v, size_t i)
     return json_is_array(v) ? json_array_get(v, i) : v;
 }
 
-static bool read_rule(struct acl *a, json_t *body, struct acl_rule rule)
+static bool read_rule(struct consul_acl *a, json_t *body, struct acl_rule rule)
 {
     const json_t *intentions = json_object_get(body, "intentions");
     for (rule.policy = 0; rule.policy < ACL_POLICIES; rule.policy++)
@@ -59,7 +59,7 @@ static bool read_rule(struct acl *a, json_t *body, struct acl_rule rule)
     return true;
 }
 
-static bool read_rules(struct acl *a, json_t *blocks, struct acl_rule rule)
+static bool read_rules(struct consul_acl *a, json_t *blocks, struct acl_rule rule)
 {
     const char *name;
     json_t *body;
@@ -77,7 +77,8 @@ static bool read_rules(struct acl *a, json_t *blocks, struct acl_rule rule)
     return true;
 }
 
-static bool read_section(struct acl *a, const char *name, json_t *value, struct acl_rule rule)
+static bool read_section(struct consul_acl *a, const char *name, json_t *value,
+                         struct acl_rule rule)
 {
     static const char *const others[] = { "acl",  "agent",    "agent_prefix", "keyring",
                                           "mesh", "operator", "peering" };
@@ -98,7 +99,8 @@ static bool read_section(struct acl *a, const char *name, json_t *value, struct 
     return false;
 }
 
-const char *acl_add_policy(struct acl *a, struct span text, bool legacy, const char *origin)
+const char *consul_acl_add_policy(struct consul_acl *a, struct span text, bool legacy,
+                                  const char *origin)
 {
     char why[HCL_WHY_MAX];
     const char *name, *fault = NULL;
@@ -121,7 +123,7 @@ const char *acl_add_policy(struct acl *a, struct span text, bool legacy, const c
     return fault;
 }
 
-void acl_add_service_identity(struct acl *a, struct span service)
+void consul_acl_add_service_identity(struct consul_acl *a, struct span service)
 {
     const char *origin = arena_format(a->arena, "service identity %.*s", SPAN_ARG(service));
     struct span proxy = ARENA_JOIN(a->arena, service, SPAN("-sidecar-proxy"));
@@ -131,7 +133,7 @@ void acl_add_service_identity(struct acl *a, struct span service)
     add_rule(a, (struct acl_rule){ ACL_NODE, true, SPAN(""), ACL_READ, origin });
 }
 
-void acl_add_node_identity(struct acl *a, struct span node)
+void consul_acl_add_node_identity(struct consul_acl *a, struct span node)
 {
     const char *origin = arena_format(a->arena, "node identity %.*s", SPAN_ARG(node));
     add_rule(a, (struct acl_rule){ ACL_NODE, false, node, ACL_WRITE, origin });
@@ -148,7 +150,7 @@ static enum level level_of(enum acl_policy policy)
 /* Merges ACL rules of the same kind and name, keeping the policy with the highest precedence (deny,
  * write, list, read). Also adds the default policy as a rule for the empty prefix, for each kind
  * that has no such rule. */
-static void merge_rules(struct acl *a)
+static void merge_rules(struct consul_acl *a)
 {
     size_t kept = 0, given = a->rules.n;
     for (enum acl_kind kind = 0; kind < ACL_KINDS; kind++)
@@ -178,7 +180,7 @@ static size_t fit_of(struct span rule, bool prefix, struct span name)
                                     : SIZE_MAX;
 }
 
-static enum level level_in_consul(const struct acl *a, enum acl_kind kind, struct span name)
+static enum level level_in_consul(const struct consul_acl *a, enum acl_kind kind, struct span name)
 {
     enum level level = NONE;
     size_t best = 0;
@@ -193,7 +195,7 @@ static enum level level_in_consul(const struct acl *a, enum acl_kind kind, struc
 
 /* Returns the lowest access level among the rules of this kind, which the token therefore has on
  * every name. */
-static enum level lowest_level(const struct acl *a, enum acl_kind kind)
+static enum level lowest_level(const struct consul_acl *a, enum acl_kind kind)
 {
     enum level lowest = WRITE;
     for (size_t i = 0; i < a->rules.n; i++)
@@ -210,7 +212,7 @@ struct region {
     enum level level;
 };
 struct regions {
-    struct acl *acl;
+    struct consul_acl *acl;
     VEC(struct region) list;
 };
 
@@ -248,7 +250,7 @@ static struct span next_boundary(const struct regions *r, const struct span *end
     return next;
 }
 
-static void grant(struct acl *a, struct span key, struct span end, enum level level)
+static void grant(struct consul_acl *a, struct span key, struct span end, enum level level)
 {
     bool single = end.len == key.len + 1 && span_starts(end, key) && !end.data[key.len];
     struct auth_permission p = { level == WRITE ? AUTH_READ_WRITE : AUTH_READ, key,
@@ -279,7 +281,7 @@ static void grant_regions(struct regions *r)
 
 /* ---- the kinds of rules ---- */
 
-static void translate_keys(struct acl *a)
+static void translate_keys(struct consul_acl *a)
 {
     struct regions out = { .acl = a };
     for (const struct acl_rule *r = a->rules.items; r < a->rules.items + a->rules.n; r++) {
@@ -296,7 +298,7 @@ static void translate_keys(struct acl *a)
 
 /* Translates rules for events or prepared queries, whose keys start with "NAME/". An event's name
  * cannot contain a slash. */
-static void translate_names(struct acl *a, enum acl_kind kind, enum keys_name root)
+static void translate_names(struct consul_acl *a, enum acl_kind kind, enum keys_name root)
 {
     struct regions out = { .acl = a };
     for (const struct acl_rule *r = a->rules.items; r < a->rules.items + a->rules.n; r++) {
@@ -311,7 +313,7 @@ static void translate_names(struct acl *a, enum acl_kind kind, enum keys_name ro
     grant_regions(&out);
 }
 
-static void translate_sessions(struct acl *a)
+static void translate_sessions(struct consul_acl *a)
 {
     enum level lowest = lowest_level(a, ACL_SESSION);
     for (const struct acl_rule *r = a->rules.items; r < a->rules.items + a->rules.n; r++)
@@ -337,7 +339,7 @@ static void add_catalog_region(struct regions *out, struct span rest, bool prefi
  * host that registers itself is keyed by its IP address, not by its node name. */
 static void add_nodes(struct regions *out)
 {
-    struct acl *a = out->acl;
+    struct consul_acl *a = out->acl;
     enum level lowest = lowest_level(a, ACL_NODE);
     add_catalog_region(out, SPAN("/"), true, lowest);
     for (const struct acl_rule *r = a->rules.items; r < a->rules.items + a->rules.n; r++) {
@@ -359,7 +361,7 @@ static void add_nodes(struct regions *out)
  * No instance is stored at that key, but a lookup needs permission on the whole range. */
 static void add_service_rule(struct regions *out, const struct acl_rule *r, bool reads_nodes)
 {
-    struct acl *a = out->acl;
+    struct consul_acl *a = out->acl;
     enum level level = level_of(r->policy);
     struct span key =
         ARENA_JOIN(a->arena, catalog_escape_name(r->name, a->arena), span_of("/", !r->prefix));
@@ -373,7 +375,7 @@ static void add_service_rule(struct regions *out, const struct acl_rule *r, bool
     add_catalog_region(out, key, true, level);
 }
 
-static void translate_catalog(struct acl *a)
+static void translate_catalog(struct consul_acl *a)
 {
     struct regions out = { .acl = a };
     bool reads_nodes = lowest_level(a, ACL_NODE) != NONE;
@@ -407,7 +409,7 @@ static void sort_permissions(struct auth_permission *list, size_t n)
     }
 }
 
-void acl_translate_to_permissions(struct acl *a)
+void consul_acl_translate_to_permissions(struct consul_acl *a)
 {
     merge_rules(a);
     translate_names(a, ACL_EVENT, KEYS_EVENT);
@@ -418,7 +420,7 @@ void acl_translate_to_permissions(struct acl *a)
     sort_permissions(a->permissions.items, a->permissions.n);
 }
 
-void acl_close(struct acl *a)
+void consul_acl_close(struct consul_acl *a)
 {
     VEC_CLOSE(&a->rules, a->arena->alloc);
     VEC_CLOSE(&a->omissions, a->arena->alloc);

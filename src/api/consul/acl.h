@@ -32,7 +32,7 @@ struct acl_omission {
 
 /* The ACL rules of one token. The caller sets the input fields, which come first, and zeroes the
  * rest. */
-struct acl {
+struct consul_acl {
     struct arena *arena;
     bool allows_by_default; /* Consul's default_policy */
     bool key_list_policy;   /* Consul's enable_key_list_policy */
@@ -49,10 +49,11 @@ struct acl {
 /* Adds the rules of a policy in HCL or JSON. In a legacy token's rules, every name is a prefix.
  * Returns NULL, or why the text was not understood. The token must then get no permissions, because
  * the text may contain a denial. */
-const char *acl_add_policy(struct acl *a, struct span text, bool legacy, const char *origin);
-void acl_add_service_identity(struct acl *a, struct span service);
-void acl_add_node_identity(struct acl *a, struct span node);
+const char *consul_acl_add_policy(struct consul_acl *a, struct span text, bool legacy,
+                                  const char *origin);
+void consul_acl_add_service_identity(struct consul_acl *a, struct span service);
+void consul_acl_add_node_identity(struct consul_acl *a, struct span node);
 /* Translates the added rules into a->permissions. Rules that cannot be translated are added to
  * a->omissions. */
-void acl_translate_to_permissions(struct acl *a);
-void acl_close(struct acl *a);
+void consul_acl_translate_to_permissions(struct consul_acl *a);
+void consul_acl_close(struct consul_acl *a);

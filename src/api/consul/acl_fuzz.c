@@ -9,7 +9,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 enum { INPUT_MAX = 8192 };
 
-static void check_permissions(const struct acl *a)
+static void check_permissions(const struct consul_acl *a)
 {
     struct span before = SPAN_NONE;
     for (size_t i = 0; i < a->permissions.n; i++) {
@@ -34,16 +34,16 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     alloc_heap(&heap);
     jsonr_use(&heap);
     arena_open(&arena, &heap);
-    struct acl a = { .arena = &arena,
-                     .allows_by_default = data[0] & 1,
-                     .key_list_policy = data[0] & 2,
-                     .services = services,
-                     .n_services = 2 };
-    if (!acl_add_policy(&a, span_of(data + 1, size - 1), data[0] & 4, "policy p")) {
-        acl_translate_to_permissions(&a);
+    struct consul_acl a = { .arena = &arena,
+                            .allows_by_default = data[0] & 1,
+                            .key_list_policy = data[0] & 2,
+                            .services = services,
+                            .n_services = 2 };
+    if (!consul_acl_add_policy(&a, span_of(data + 1, size - 1), data[0] & 4, "policy p")) {
+        consul_acl_translate_to_permissions(&a);
         check_permissions(&a);
     }
-    acl_close(&a);
+    consul_acl_close(&a);
     arena_close(&arena);
     CHECK(heap.used == 0);
     return 0;

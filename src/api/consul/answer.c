@@ -12,7 +12,8 @@
 
 /* ---- agent endpoints: the instances that the caller's host registered ---- */
 
-static bool may_read_record(const struct telling *t, const struct catalog_instance *i)
+static bool may_read_record(const struct consul_response_writer *t,
+                            const struct catalog_instance *i)
 {
     const struct consul_view *v = t->view;
     return i && i->record && v->may_read_record &&
@@ -21,19 +22,22 @@ static bool may_read_record(const struct telling *t, const struct catalog_instan
 
 /* True if the caller may read this node. A permission on this single node is enough; agent tokens
  * imported from Consul have such permissions. */
-static bool may_read_node_itself(const struct telling *t, const struct catalog_agent *a)
+static bool may_read_node_itself(const struct consul_response_writer *t,
+                                 const struct catalog_agent *a)
 {
     return consul_may_read_service(t, SPAN_NONE) || may_read_record(t, a->itself);
 }
 
 /* True if the caller may read the instance through the endpoints below agent/. Unlike service
  * lookups, these accept a permission on just that instance. */
-static bool may_read_instance(const struct telling *t, const struct catalog_instance *i)
+static bool may_read_instance(const struct consul_response_writer *t,
+                              const struct catalog_instance *i)
 {
     return !i->hidden && (consul_may_read_service(t, i->service->key) || may_read_record(t, i));
 }
 
-static bool may_read_any_instance(const struct telling *t, const struct catalog_agent *a)
+static bool may_read_any_instance(const struct consul_response_writer *t,
+                                  const struct catalog_agent *a)
 {
     for (uint32_t i = 0; i < a->instances.n; i++)
         if (may_read_instance(t, a->instances.items[i]))
@@ -43,19 +47,19 @@ static bool may_read_any_instance(const struct telling *t, const struct catalog_
 
 /* True if the caller may read the instance. The built-in instance of a cluster member has no record
  * and is never visible here. */
-static bool is_visible(const struct telling *t, const struct catalog_instance *i)
+static bool is_visible(const struct consul_response_writer *t, const struct catalog_instance *i)
 {
     return i->record && may_read_instance(t, i);
 }
 
-static const struct catalog_agent *caller_agent(const struct telling *t)
+static const struct catalog_agent *caller_agent(const struct consul_response_writer *t)
 {
     return catalog_find_agent(t->view->catalog, t->call->name_space, t->view->agent);
 }
 
-static void answer_agent_services(struct telling *t)
+static void answer_agent_services(struct consul_response_writer *t)
 {
-    struct shown s;
+    struct consul_parsed_instance s;
     const struct catalog_agent *a = caller_agent(t);
     jsonw_object(&t->w);
     for (uint32_t i = 0; a && i < a->instances.n && consul_response_within_budget(t); i++) {
@@ -65,19 +69,19 @@ static void answer_agent_services(struct telling *t)
         struct mark mark = consul_begin_list_item(t);
         jsonw_key(&t->w, s.id);
         consul_write_service(t, &s, true);
-        (void)consul_end_and_filter_item(t, mark, true);
+        (void)consul_end_list_item_and_apply_filter(t, mark, true);
     }
     jsonw_object_end(&t->w);
 }
 
-static void answer_agent_checks(struct telling *t)
+static void answer_agent_checks(struct consul_response_writer *t)
 {
-    struct shown s;
+    struct consul_parsed_instance s;
     const struct catalog_agent *a = caller_agent(t);
     t->named = t->filters = true;
     jsonw_object(&t->w);
     if (a && may_read_node_itself(t, a))
-        consul_write_agent_checks(t, a, false);
+        consul_write_node_checks(t, a, false);
     for (uint32_t i = 0; a && i < a->instances.n && consul_response_within_budget(t); i++) {
         if (!is_visible(t, a->instances.items[i]))
             continue;
@@ -89,14 +93,15 @@ static void answer_agent_checks(struct telling *t)
 
 /* Returns the caller's instance with the requested ID. An instance that is not visible to the
  * caller counts as absent. */
-static const struct catalog_instance *find_caller_instance(const struct telling *t)
+static const struct catalog_instance *find_caller_instance(const struct consul_response_writer *t)
 {
     const struct catalog_agent *a = caller_agent(t);
     const struct catalog_instance *i = a ? catalog_find_instance(a, t->call->name) : NULL;
     return i && is_visible(t, i) ? i : NULL;
 }
 
-void consul_respond_one_service(struct telling *t, const struct shown *s)
+void consul_respond_one_service(struct consul_response_writer *t,
+                                const struct consul_parsed_instance *s)
 {
     if (!s) {
         consul_format_response(t->arena, 404, t->out, "unknown service ID: %.*s",
@@ -113,18 +118,19 @@ void consul_respond_one_service(struct telling *t, const struct shown *s)
     http_answer_add_header(t->out, "x-consul-contenthash", hash);
 }
 
-static void answer_agent_service(struct telling *t)
+static void answer_agent_service(struct consul_response_writer *t)
 {
-    struct shown s;
+    struct consul_parsed_instance s;
     const struct catalog_instance *i = find_caller_instance(t);
     if (i)
         consul_load_instance(t, i, &s);
     consul_respond_one_service(t, i ? &s : NULL);
 }
 
-static void write_instance_health(struct telling *t, const struct catalog_instance *i)
+static void write_instance_health(struct consul_response_writer *t,
+                                  const struct catalog_instance *i)
 {
-    struct shown s;
+    struct consul_parsed_instance s;
     consul_load_instance(t, i, &s);
     jsonw_object(&t->w);
     jsonw_put_text(&t->w, "AggregatedStatus",
@@ -133,13 +139,13 @@ static void write_instance_health(struct telling *t, const struct catalog_instan
     consul_write_service(t, &s, true);
     jsonw_put_array(&t->w, "Checks");
     if (consul_may_read_service(t, i->service->key) || may_read_node_itself(t, s.agent))
-        consul_write_agent_checks(t, s.agent, false);
+        consul_write_node_checks(t, s.agent, false);
     consul_write_instance_checks(t, &s);
     jsonw_array_end(&t->w);
     jsonw_object_end(&t->w);
 }
 
-void consul_respond_health_status(struct telling *t, enum catalog_status status)
+void consul_respond_health_status(struct consul_response_writer *t, enum catalog_status status)
 {
     static const int codes[CATALOG_STATUSES] = { 200, 429, 503, 503 };
     struct span reason = span_text(catalog_status_text(status));
@@ -152,7 +158,7 @@ void consul_respond_health_status(struct telling *t, enum catalog_status status)
     buf_span(t->w.out, reason);
 }
 
-void consul_respond_health_not_found(struct telling *t)
+void consul_respond_health_not_found(struct consul_response_writer *t)
 {
     bool by_id = t->call->op == CONSUL_AGENT_HEALTH_ID;
     struct buf b;
@@ -177,7 +183,7 @@ void consul_respond_health_not_found(struct telling *t)
     }
 }
 
-static void answer_health_id(struct telling *t)
+static void answer_health_id(struct consul_response_writer *t)
 {
     const struct catalog_instance *i = find_caller_instance(t);
     t->untyped = true;
@@ -189,7 +195,7 @@ static void answer_health_id(struct telling *t)
     consul_respond_health_status(t, catalog_instance_status(i));
 }
 
-static void answer_health_name(struct telling *t)
+static void answer_health_name(struct consul_response_writer *t)
 {
     const struct catalog_agent *a = caller_agent(t);
     const struct catalog_service *s =
@@ -222,7 +228,7 @@ struct instance_iterator {
     size_t next;
 };
 
-static struct instance_iterator each_instance(const struct telling *t)
+static struct instance_iterator each_instance(const struct consul_response_writer *t)
 {
     const struct consul_call *c = t->call;
     struct instance_iterator e = { .service = catalog_find_service(t->view->catalog, c->name_space,
@@ -232,15 +238,16 @@ static struct instance_iterator each_instance(const struct telling *t)
     return e;
 }
 
-static bool matches_query(struct telling *t, const struct catalog_instance *i)
+static bool matches_query(struct consul_response_writer *t, const struct catalog_instance *i)
 {
     bool has = consul_node_meta_matches(t, i->agent);
     for (size_t k = 0; has && k < t->call->n_tags; k++)
-        has = catalog_has_tag(i, t->call->tags[k]);
+        has = catalog_instance_has_tag(i, t->call->tags[k]);
     return has && (!t->call->passing || catalog_instance_status(i) == CATALOG_PASSING);
 }
 
-static bool next_instance(struct telling *t, struct instance_iterator *e, struct shown *out)
+static bool next_instance(struct consul_response_writer *t, struct instance_iterator *e,
+                          struct consul_parsed_instance *out)
 {
     while (e->service && e->next < e->service->instances.n && consul_response_within_budget(t)) {
         const struct catalog_instance *i = e->service->instances.items[e->next++];
@@ -252,37 +259,39 @@ static bool next_instance(struct telling *t, struct instance_iterator *e, struct
     return false;
 }
 
-static void write_health_entry(struct telling *t, const struct shown *s)
+static void write_health_entry(struct consul_response_writer *t,
+                               const struct consul_parsed_instance *s)
 {
     jsonw_object(&t->w);
     jsonw_name(&t->w, "Node");
     consul_write_node(t, s->agent);
     jsonw_name(&t->w, "Service");
     consul_write_service(t, s, false);
-    consul_write_all_checks(t, s);
+    consul_write_node_and_instance_checks(t, s);
     jsonw_object_end(&t->w);
 }
 
-static void answer_health_service(struct telling *t)
+static void answer_health_service(struct consul_response_writer *t)
 {
-    struct shown s;
+    struct consul_parsed_instance s;
     struct instance_iterator e = each_instance(t);
     jsonw_array(&t->w);
     while (next_instance(t, &e, &s)) {
         struct mark mark = consul_begin_list_item(t);
         write_health_entry(t, &s);
-        (void)consul_end_and_filter_item(t, mark, false);
+        (void)consul_end_list_item_and_apply_filter(t, mark, false);
     }
     jsonw_array_end(&t->w);
 }
 
 /* Writes the instances that the query selects, in random order. */
-static void write_query_instances(struct telling *t, const struct catalog_service *service)
+static void write_query_instances(struct consul_response_writer *t,
+                                  const struct catalog_service *service)
 {
     struct prng prng = { t->call->seed };
     uint32_t left = service->instances.n, *order = ARENA_ARRAY(t->arena, uint32_t, left + 1);
     uint64_t wanted = t->call->limit ? t->call->limit : UINT64_MAX;
-    struct shown s;
+    struct consul_parsed_instance s;
     for (uint32_t i = 0; i < left; i++)
         order[i] = i;
     while (left && wanted && consul_response_within_budget(t)) {
@@ -297,7 +306,7 @@ static void write_query_instances(struct telling *t, const struct catalog_servic
     }
 }
 
-static void answer_query_execute(struct telling *t)
+static void answer_query_execute(struct consul_response_writer *t)
 {
     const struct prepared_query *q = t->call->query;
     const struct catalog_service *s =
@@ -316,7 +325,8 @@ static void answer_query_execute(struct telling *t)
     jsonw_object_end(&t->w);
 }
 
-static void write_catalog_service(struct telling *t, const struct shown *s)
+static void write_catalog_service(struct consul_response_writer *t,
+                                  const struct consul_parsed_instance *s)
 {
     const struct catalog_record *r = &s->record;
     jsonw_object(&t->w);
@@ -336,22 +346,22 @@ static void write_catalog_service(struct telling *t, const struct shown *s)
     jsonw_object_end(&t->w);
 }
 
-static void answer_catalog_service(struct telling *t)
+static void answer_catalog_service(struct consul_response_writer *t)
 {
-    struct shown s;
+    struct consul_parsed_instance s;
     struct instance_iterator e = each_instance(t);
     jsonw_array(&t->w);
     while (next_instance(t, &e, &s)) {
         struct mark mark = consul_begin_list_item(t);
         write_catalog_service(t, &s);
-        (void)consul_end_and_filter_item(t, mark, false);
+        (void)consul_end_list_item_and_apply_filter(t, mark, false);
     }
     jsonw_array_end(&t->w);
 }
 
-static void answer_health_checks(struct telling *t)
+static void answer_health_checks(struct consul_response_writer *t)
 {
-    struct shown s;
+    struct consul_parsed_instance s;
     struct instance_iterator e = each_instance(t);
     t->filters = true;
     jsonw_array(&t->w);
@@ -381,9 +391,9 @@ static bool first_seen(struct tag_set *s, struct span tag)
 }
 
 /* True if the instance passes the filter and the node metadata query. */
-static bool is_selected(struct telling *t, const struct catalog_instance *i)
+static bool is_selected(struct consul_response_writer *t, const struct catalog_instance *i)
 {
-    struct shown one;
+    struct consul_parsed_instance one;
     if (!consul_node_meta_matches(t, i->agent))
         return false;
     if (!t->call->filter)
@@ -391,13 +401,14 @@ static bool is_selected(struct telling *t, const struct catalog_instance *i)
     consul_load_instance(t, i, &one);
     struct mark mark = consul_begin_list_item(t);
     write_catalog_service(t, &one);
-    bool fit = consul_end_and_filter_item(t, mark, false);
+    bool fit = consul_end_list_item_and_apply_filter(t, mark, false);
     t->w.out->len = mark.at;
     t->w.comma = mark.comma;
     return fit;
 }
 
-static void tag_set_open(struct telling *t, const struct catalog_service *s, struct tag_set *out)
+static void tag_set_open(struct consul_response_writer *t, const struct catalog_service *s,
+                         struct tag_set *out)
 {
     const struct catalog_tags *last = NULL;
     size_t n = 0;
@@ -415,7 +426,7 @@ static void tag_set_open(struct telling *t, const struct catalog_service *s, str
 
 /* Writes the service's name and the union of the selected instances' tags, or nothing if none is
  * selected. Consecutive instances usually share one tag set, which is then scanned only once. */
-static void write_service_tags(struct telling *t, const struct catalog_service *s)
+static void write_service_tags(struct consul_response_writer *t, const struct catalog_service *s)
 {
     struct tag_set seen = { .size = 0 };
     const struct catalog_tags *last = NULL;
@@ -438,9 +449,9 @@ static void write_service_tags(struct telling *t, const struct catalog_service *
         jsonw_array_end(&t->w);
 }
 
-static void answer_services(struct telling *t)
+static void answer_services(struct consul_response_writer *t)
 {
-    struct catalog_walk walk;
+    struct catalog_iterator walk;
     const struct catalog_service *s;
     jsonw_object(&t->w);
     catalog_iterate_services(t->view->catalog, t->call->name_space, &walk);
@@ -452,7 +463,7 @@ static void answer_services(struct telling *t)
 
 /* ---- nodes ---- */
 
-static bool can_read_node(const struct telling *t, const struct catalog_agent *a)
+static bool can_read_node(const struct consul_response_writer *t, const struct catalog_agent *a)
 {
     const struct catalog_service *last = NULL;
     if (may_read_node_itself(t, a))
@@ -474,7 +485,8 @@ static bool node_has_content(const struct catalog_agent *a)
     return a->itself != NULL;
 }
 
-static const struct catalog_agent *next_node(struct telling *t, struct catalog_walk *walk)
+static const struct catalog_agent *next_node(struct consul_response_writer *t,
+                                             struct catalog_iterator *walk)
 {
     const struct catalog_agent *a;
     do
@@ -483,30 +495,30 @@ static const struct catalog_agent *next_node(struct telling *t, struct catalog_w
     return a;
 }
 
-static void answer_nodes(struct telling *t)
+static void answer_nodes(struct consul_response_writer *t)
 {
-    struct catalog_walk walk;
+    struct catalog_iterator walk;
     const struct catalog_agent *a;
     jsonw_array(&t->w);
     catalog_iterate_agents(t->view->catalog, t->call->name_space, &walk);
     while ((a = next_node(t, &walk)) != NULL) {
         struct mark mark = consul_begin_list_item(t);
         consul_write_node(t, a);
-        (void)consul_end_and_filter_item(t, mark, false);
+        (void)consul_end_list_item_and_apply_filter(t, mark, false);
     }
     jsonw_array_end(&t->w);
 }
 
-static const struct catalog_agent *find_node(struct telling *t)
+static const struct catalog_agent *find_node(struct consul_response_writer *t)
 {
     const struct catalog_agent *a =
         catalog_find_node(t->view->catalog, t->call->name_space, t->call->name);
     return a && node_has_content(a) && can_read_node(t, a) ? a : NULL;
 }
 
-static void answer_catalog_node(struct telling *t)
+static void answer_catalog_node(struct consul_response_writer *t)
 {
-    struct shown s;
+    struct consul_parsed_instance s;
     const struct catalog_agent *a = find_node(t);
     bool named = t->call->op == CONSUL_CATALOG_NODE;
     if (!a) {
@@ -527,16 +539,16 @@ static void answer_catalog_node(struct telling *t)
         if (named)
             jsonw_key(&t->w, s.id);
         consul_write_service(t, &s, false);
-        (void)consul_end_and_filter_item(t, mark, named);
+        (void)consul_end_list_item_and_apply_filter(t, mark, named);
     }
     (named ? jsonw_object_end : jsonw_array_end)(&t->w);
     jsonw_object_end(&t->w);
 }
 
-static void write_node_checks(struct telling *t, const struct catalog_agent *a)
+static void write_node_checks(struct consul_response_writer *t, const struct catalog_agent *a)
 {
-    struct shown s;
-    consul_write_agent_checks(t, a, true);
+    struct consul_parsed_instance s;
+    consul_write_node_checks(t, a, true);
     for (uint32_t i = 0; i < a->instances.n && consul_response_within_budget(t); i++) {
         if (a->instances.items[i]->hidden ||
             !consul_may_read_service(t, a->instances.items[i]->service->key))
@@ -546,7 +558,7 @@ static void write_node_checks(struct telling *t, const struct catalog_agent *a)
     }
 }
 
-static void answer_health_node(struct telling *t)
+static void answer_health_node(struct consul_response_writer *t)
 {
     const struct catalog_agent *a = find_node(t);
     t->filters = true;
@@ -556,9 +568,9 @@ static void answer_health_node(struct telling *t)
     jsonw_array_end(&t->w);
 }
 
-static void answer_health_state(struct telling *t)
+static void answer_health_state(struct consul_response_writer *t)
 {
-    struct catalog_walk walk;
+    struct catalog_iterator walk;
     const struct catalog_agent *a;
     t->filters = true;
     t->state = span_is(t->call->name, "any") ? SPAN_NONE : t->call->name;
@@ -571,14 +583,14 @@ static void answer_health_state(struct telling *t)
 
 /* ---- cluster members ---- */
 
-static struct span member_address(struct telling *t, const struct consul_member *m)
+static struct span member_address(struct consul_response_writer *t, const struct consul_member *m)
 {
     struct span host = m->place.address; /* empty until an agent's node has been registered */
     bool v6 = host.len && memchr(host.data, ':', host.len);
     return arena_format_span(t->arena, v6 ? "[%.*s]:%u" : "%.*s:%u", SPAN_ARG(host), m->place.port);
 }
 
-static void answer_leader(struct telling *t)
+static void answer_leader(struct consul_response_writer *t)
 {
     struct span leader = SPAN_NONE;
     for (size_t i = 0; i < t->view->n_members; i++)
@@ -587,7 +599,7 @@ static void answer_leader(struct telling *t)
     jsonw_text(&t->w, leader);
 }
 
-static void answer_peers(struct telling *t)
+static void answer_peers(struct consul_response_writer *t)
 {
     jsonw_array(&t->w);
     for (size_t i = 0; i < t->view->n_members; i++)
@@ -595,7 +607,7 @@ static void answer_peers(struct telling *t)
     jsonw_array_end(&t->w);
 }
 
-static void answer_datacenters(struct telling *t)
+static void answer_datacenters(struct consul_response_writer *t)
 {
     jsonw_array(&t->w);
     jsonw_text(&t->w, t->view->datacenter);
@@ -606,8 +618,8 @@ static void answer_datacenters(struct telling *t)
 
 /* Writes one member in the format of /v1/agent/members. `agent` is its node's key in the
  * catalog. */
-static void write_member(struct telling *t, const struct consul_member *m, struct span agent,
-                         bool server)
+static void write_member(struct consul_response_writer *t, const struct consul_member *m,
+                         struct span agent, bool server)
 {
     jsonw_object(&t->w);
     jsonw_put_text(&t->w, "Name", m->place.name);
@@ -630,7 +642,7 @@ static void write_member(struct telling *t, const struct consul_member *m, struc
     jsonw_object_end(&t->w);
 }
 
-static void answer_members(struct telling *t)
+static void answer_members(struct consul_response_writer *t)
 {
     jsonw_array(&t->w);
     for (size_t i = 0; i < t->view->n_members; i++)
@@ -648,7 +660,7 @@ struct span consul_node_name(const struct catalog *c, struct span agent, struct 
 }
 
 /* Answers agent/self with a description of the caller's host, not of this member. */
-static void answer_self(struct telling *t)
+static void answer_self(struct consul_response_writer *t)
 {
     const struct consul_view *v = t->view;
     struct consul_member host = v->members[v->self];
@@ -695,7 +707,7 @@ static void answer_self(struct telling *t)
     jsonw_object_end(&t->w);
 }
 
-static void answer_version(struct telling *t)
+static void answer_version(struct consul_response_writer *t)
 {
     jsonw_object(&t->w);
     jsonw_put_text(&t->w, "SHA", SPAN_NONE);
@@ -707,13 +719,13 @@ static void answer_version(struct telling *t)
 
 /* ---- dispatch ---- */
 
-static void answer_nothing(struct telling *t)
+static void answer_nothing(struct consul_response_writer *t)
 {
     (void)t;
     CHECK(false); /* Writes and unsupported routes never get here. */
 }
 
-static void (*const answers[])(struct telling *t) = {
+static void (*const answers[])(struct consul_response_writer *t) = {
 #define CONSUL(NAME, methods, path, kind, read, answer) answer_##answer,
 #include "api/consul/route.def"
 #undef CONSUL
@@ -759,13 +771,13 @@ uint64_t consul_keep_index_monotonic(uint64_t index, uint64_t clients)
     return index + (clients - index + INDEX_STEP - 1) / INDEX_STEP * INDEX_STEP;
 }
 
-bool consul_index_is_behind_client(uint64_t index, uint64_t clients)
+bool consul_client_has_seen_newer_index(uint64_t index, uint64_t clients)
 {
     return index < clients || index % INDEX_STEP < clients % INDEX_STEP;
 }
 
-void consul_run_response_writer(struct telling *t, void (*write)(struct telling *t),
-                                struct buf *body)
+void consul_run_response_writer(struct consul_response_writer *t,
+                                void (*write)(struct consul_response_writer *t), struct buf *body)
 {
     struct arena *arena = t->arena;
     struct http_answer *out = t->out;
@@ -779,9 +791,9 @@ void consul_run_response_writer(struct telling *t, void (*write)(struct telling 
     http_answer_add_header(t->out, "content-type", SPAN("application/json"));
     write(t);
     if (t->err != ERR_OK)
-        consul_error_response(t->err, NULL, arena, out);
+        consul_build_error_response(t->err, NULL, arena, out);
     else if (t->run.exhausted)
-        consul_text_response(
+        consul_build_text_response(
             400,
             SPAN("the filter is too expensive for this query: use fewer conditions "
                  "or simpler patterns, or narrow the query with ?tag="),
@@ -795,10 +807,10 @@ void consul_run_response_writer(struct telling *t, void (*write)(struct telling 
     arena_close(&t->parse);
 }
 
-void consul_write_read_response(const struct consul_call *c, const struct consul_view *view,
+void consul_build_read_response(const struct consul_call *c, const struct consul_view *view,
                                 struct buf *body, struct arena *arena, struct http_answer *out)
 {
-    struct telling t = { .call = c, .view = view, .arena = arena, .out = out };
+    struct consul_response_writer t = { .call = c, .view = view, .arena = arena, .out = out };
     CHECK(c->kind == CONSUL_LOCAL || c->kind == CONSUL_STATE || c->query);
     consul_run_response_writer(&t, answers[c->op], body);
 }

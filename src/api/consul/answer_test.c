@@ -83,7 +83,7 @@ static struct span get(const char *target)
     buf_reset(&w.body);
     if (!consul_parse_request(&r, &w.arena, &w.call, &w.answer))
         return w.answer.body;
-    consul_write_read_response(&w.call, &w.view, &w.body, &w.arena, &w.answer);
+    consul_build_read_response(&w.call, &w.view, &w.body, &w.arena, &w.answer);
     return w.answer.body;
 }
 

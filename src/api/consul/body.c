@@ -27,7 +27,7 @@ struct given_service {
 static bool read_meta(struct reading *r, const struct jdoc *v, void *into)
 {
     struct given_service *s = into;
-    return consul_decode_pairs(r, v, "Meta", &s->meta, &s->n_meta);
+    return consul_decode_string_map(r, v, "Meta", &s->meta, &s->n_meta);
 }
 
 static bool check_port(struct reading *r, int64_t port)
@@ -78,7 +78,7 @@ static bool read_weights(struct reading *r, const struct jdoc *v, void *into)
 static bool save_check(struct reading *r, const struct jdoc *v, void *into)
 {
     (void)r;
-    if (!consul_is_zero_value(v))
+    if (!consul_json_is_empty_or_default(v))
         ((struct given_service *)into)->check = v;
     return true;
 }
@@ -94,7 +94,7 @@ static bool reject_connect(struct reading *r, const struct jdoc *v, void *into)
     for (uint32_t i = 0; i < v->n; i++)
         sidecar = sidecar || (consul_field_name_matches(v->items[i].name, "SidecarService") &&
                               v->items[i].type != JDOC_NULL);
-    return (consul_is_zero_value(v) && !sidecar) ||
+    return (consul_json_is_empty_or_default(v) && !sidecar) ||
            consul_reject(
                r, 400,
                "Invalid Connect: Consul's mesh is not supported; remove the connect settings, "
@@ -116,7 +116,7 @@ static const struct member service_members[] = {
     { "Kind", SHAPE_TEXT, SERVICE_AT(kind), NULL },
     { "Check", SHAPE_CUSTOM, 0, save_check },
     { "Checks", SHAPE_ARRAY, SERVICE_AT(checks), NULL },
-    { "Token", SHAPE_CUSTOM, 0, consul_check_body_token },
+    { "Token", SHAPE_CUSTOM, 0, consul_validate_acl_token_field },
     { "Connect", SHAPE_CUSTOM, 0, reject_connect },
     { "Proxy", SHAPE_EMPTY, 0, NULL },
     { "Namespace", SHAPE_EMPTY, 0, NULL },
@@ -207,7 +207,7 @@ static bool check_checks(struct reading *r, const struct parsed_check *list, siz
         if (!consul_validate_check(r, &list[i]) || !consul_validate_service_check_id(r, list[i].id))
             return false;
     for (size_t i = 0; i < n; i++)
-        if (!consul_is_valid_status(list[i].status))
+        if (!consul_is_valid_check_status(list[i].status))
             return consul_reject(r, 400, "Status for checks must 'passing', 'warning', 'critical'");
     return true;
 }
@@ -295,7 +295,7 @@ bool consul_parse_check(struct reading *r)
         return false;
     if (!c.name.len)
         return consul_reject(r, 400, "Missing check name");
-    if (!consul_is_valid_status(c.status))
+    if (!consul_is_valid_check_status(c.status))
         return consul_reject(r, 400, "Bad check status");
     if (!c.id.len)
         c.id = c.name;
@@ -326,7 +326,7 @@ bool consul_decode_check_update(struct reading *r)
     if (!consul_parse_json_body(r, &doc) ||
         !consul_decode_object(r, doc, "update", update_members, &u))
         return false;
-    if (!u.status.len || !consul_is_valid_status(u.status))
+    if (!u.status.len || !consul_is_valid_check_status(u.status))
         return consul_reject(r, 400, "Invalid check status: '%.*s'", SPAN_ARG(u.status));
     r->call->status = u.status;
     r->call->output = u.output;

@@ -12,7 +12,7 @@ bool consul_reject(struct reading *r, int status, const char *format, ...)
 {
     va_list args;
     va_start(args, format);
-    consul_text_response(status, arena_vformat(r->arena, format, args), r->refusal);
+    consul_build_text_response(status, arena_vformat(r->arena, format, args), r->refusal);
     va_end(args);
     return false;
 }
@@ -437,7 +437,7 @@ static bool redirect(struct reading *r)
         buf_u8(&b, '?');
         buf_span(&b, r->http->query);
     }
-    consul_text_response(301, SPAN("Moved Permanently"), r->refusal);
+    consul_build_text_response(301, SPAN("Moved Permanently"), r->refusal);
     http_answer_add_header(r->refusal, "location", arena_take(r->arena, &b));
     return false;
 }
@@ -498,7 +498,7 @@ bool consul_parse_route_and_query(const struct http_request *http, struct arena 
 
 /* ---- plain text responses ---- */
 
-void consul_text_response(int status, struct span text, struct http_answer *out)
+void consul_build_text_response(int status, struct span text, struct http_answer *out)
 {
     *out = (struct http_answer){ .status = status, .body = text };
     http_answer_add_header(out, "content-type", SPAN("text/plain; charset=utf-8"));
@@ -509,17 +509,17 @@ void consul_format_response(struct arena *arena, int status, struct http_answer 
 {
     va_list args;
     va_start(args, format);
-    consul_text_response(status, arena_vformat(arena, format, args), out);
+    consul_build_text_response(status, arena_vformat(arena, format, args), out);
     va_end(args);
 }
 
-void consul_empty_response(struct http_answer *out)
+void consul_build_empty_response(struct http_answer *out)
 {
     *out = (struct http_answer){ .status = 200 };
 }
 
-void consul_error_response(enum err e, const char *detail, struct arena *arena,
-                           struct http_answer *out)
+void consul_build_error_response(enum err e, const char *detail, struct arena *arena,
+                                 struct http_answer *out)
 {
     static const struct {
         enum err err;
@@ -539,7 +539,7 @@ void consul_error_response(enum err e, const char *detail, struct arena *arena,
     };
     for (size_t i = 0; i < sizeof(known) / sizeof(known[0]); i++)
         if (known[i].err == e) {
-            consul_text_response(known[i].status, span_text(known[i].text), out);
+            consul_build_text_response(known[i].status, span_text(known[i].text), out);
             return;
         }
     consul_format_response(arena, err_http(e), out, "%s", detail ? detail : err_text(e));

@@ -81,7 +81,7 @@ static const struct member members[] = {
     { "Shell", SHAPE_IGNORED, 0, NULL },
     { "ProxyHTTP", SHAPE_EMPTY, 0, NULL },
     { "ProxyGRPC", SHAPE_EMPTY, 0, NULL },
-    { "Token", SHAPE_CUSTOM, 0, consul_check_body_token },
+    { "Token", SHAPE_CUSTOM, 0, consul_validate_acl_token_field },
     { "Namespace", SHAPE_EMPTY, 0, NULL },
     { "Partition", SHAPE_EMPTY, 0, NULL },
     { NULL, SHAPE_EMPTY, 0, NULL },
@@ -113,7 +113,7 @@ bool consul_decode_check_fields(struct reading *r, const struct jdoc *v, struct 
     return true;
 }
 
-bool consul_is_valid_status(struct span s)
+bool consul_is_valid_check_status(struct span s)
 {
     return !s.len || span_is(s, "passing") || span_is(s, "warning") || span_is(s, "critical");
 }
@@ -311,7 +311,7 @@ void consul_write_check_definition(struct jsonw *w, const struct catalog_check *
 {
     jsonw_put_object(w, "Definition");
     if (c && !c->ttl_ms) {
-        struct span url = catalog_check_url(c);
+        struct span url = catalog_get_health_check_url(c);
         write_duration(w, "Interval", c->interval_ms, arena);
         write_duration(w, "Timeout", c->timeout_ms, arena);
         if (c->hide_after_ms != NEVER_HIDE_MS)
@@ -325,7 +325,7 @@ void consul_write_check_definition(struct jsonw *w, const struct catalog_check *
         jsonw_put_text_if_set(w, "TLSServerName", c->server_name);
         if (c->skip_verify)
             jsonw_put_bool(w, "TLSSkipVerify", true);
-        if (!catalog_check_follows_redirects(c))
+        if (!catalog_http_check_follows_redirects(c))
             jsonw_put_bool(w, "DisableRedirects", true);
     }
     jsonw_object_end(w);

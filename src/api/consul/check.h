@@ -32,7 +32,7 @@ bool consul_validate_check(struct reading *r, const struct parsed_check *c) MUST
 /* Rejects "serfHealth" as the ID of a service's check, because it is reserved for the node. */
 bool consul_validate_service_check_id(struct reading *r, struct span id) MUST_CHECK;
 /* True if s is empty, "passing", "warning" or "critical". */
-bool consul_is_valid_status(struct span s);
+bool consul_is_valid_check_status(struct span s);
 /* Converts a validated check to the catalog's form. */
 struct catalog_check consul_check_to_catalog(const struct parsed_check *g);
 /* Writes the field "Definition"; c is NULL for a built-in check. Unless `whole` is set, leaves out

@@ -1,5 +1,5 @@
 /* consul: translates HashiCorp Consul's HTTP API, without I/O. A request becomes a struct
- * consul_call, and consul_write_read_response writes the response from the state. Errors use
+ * consul_call, and consul_build_read_response writes the response from the state. Errors use
  * Consul's status codes and texts, because clients compare them.
  *
  * The routes are listed in route.def. JSON field names are accepted in any case and with
@@ -126,11 +126,11 @@ struct consul_call {
     struct consul_entry *entry; /* only for catalog/register and catalog/deregister */
     /* Fields for keys and sessions. */
     /* The KV operations; none for a GET, which reads the key or prefix given in the path. */
-    const struct coordinate_op *ops;
+    const struct consul_kv_op *ops;
     size_t n_ops;
     bool recurse, keys, raw; /* the query flags ?recurse, ?keys and ?raw of GET /v1/kv */
     struct span separator;   /* listed keys are cut after this separator */
-    struct coordinate_session session;
+    struct consul_session session;
     struct span node;  /* the session's node; empty for the caller's host */
     struct span event; /* for GET event/list, the event name; empty for all */
     /* Fields for prepared queries. `id` is the ID in the body, if it has one. */
@@ -190,9 +190,9 @@ uint64_t consul_compute_response_index(const struct consul_call *c, const struct
 uint64_t consul_keep_index_monotonic(uint64_t index, uint64_t clients);
 /* True if the client has already seen newer data. `index` must come from
  * consul_keep_index_monotonic. */
-bool consul_index_is_behind_client(uint64_t index, uint64_t clients);
+bool consul_client_has_seen_newer_index(uint64_t index, uint64_t clients);
 /* Writes the response to a read into body. *out points into body. */
-void consul_write_read_response(const struct consul_call *c, const struct consul_view *view,
+void consul_build_read_response(const struct consul_call *c, const struct consul_view *view,
                                 struct buf *body, struct arena *arena, struct http_answer *out);
 void consul_indent_json(struct span json, struct buf *out); /* indents JSON for ?pretty */
 /* Appends a cache key. Requests with equal keys get the same response from the same state. */
@@ -201,17 +201,16 @@ void consul_append_cache_key(const struct consul_call *c, struct buf *out);
 /* ---- keys and sessions ---- */
 
 /* Builds the response to GET kv. */
-void consul_build_kv_response(const struct consul_call *c, const struct coordinate_entry *entries,
+void consul_build_kv_response(const struct consul_call *c, const struct consul_kv_entry *entries,
                               size_t n, struct arena *arena, struct http_answer *out);
 /* Builds a transaction's response. revision is the index reported for the keys that it wrote. */
-void consul_build_txn_response(const struct coordinate_plan *plan, int64_t revision,
+void consul_build_txn_response(const struct consul_kv_plan *plan, int64_t revision,
                                struct arena *arena, struct http_answer *out);
 /* Builds a list of sessions. nodes[i] is the node name of sessions[i]. */
-void consul_build_sessions_response(const struct coordinate_session *sessions,
-                                    const struct span *nodes, size_t n, struct arena *arena,
-                                    struct http_answer *out);
-void consul_json_response(struct span body,
-                          struct http_answer *out); /* a 200 response with a JSON body */
+void consul_build_sessions_response(const struct consul_session *sessions, const struct span *nodes,
+                                    size_t n, struct arena *arena, struct http_answer *out);
+void consul_build_json_response(struct span body,
+                                struct http_answer *out); /* a 200 response with a JSON body */
 /* Encodes a user event. The same JSON is stored and returned to clients. */
 void consul_encode_event(struct span id, struct span name, struct span payload, struct buf *out);
 /* True if a stored value is a well-formed user event with this name. It may not be if it was
@@ -222,9 +221,10 @@ uint64_t consul_blocking_index_for_event(struct span event);
 
 /* ---- prepared queries ---- */
 
-struct span consul_encode_stored_query(struct span id, struct span definition, struct arena *arena);
+struct span consul_encode_prepared_query_record(struct span id, struct span definition,
+                                                struct arena *arena);
 /* Appends a prepared query as JSON, with the create and modify indexes of its stored record. */
-void consul_write_query(const struct prepared_query *q, struct buf *out);
+void consul_write_prepared_query(const struct prepared_query *q, struct buf *out);
 
 /* Parses a Go duration, such as "1h30m", "1.5s" or "-2ms". Returns false if it is invalid. */
 bool consul_parse_duration(struct span s, int64_t *ns) MUST_CHECK;
@@ -232,15 +232,15 @@ bool consul_parse_duration(struct span s, int64_t *ns) MUST_CHECK;
 /* ---- responses that need no state ---- */
 
 /* Builds a text/plain response. */
-void consul_text_response(int status, struct span text, struct http_answer *out);
+void consul_build_text_response(int status, struct span text, struct http_answer *out);
 __attribute__((format(printf, 4, 5))) void consul_format_response(struct arena *arena, int status,
                                                                   struct http_answer *out,
                                                                   const char *format, ...);
 /* Builds the response for an internal error code, with Consul's text where Consul has an
  * equivalent. */
-void consul_error_response(enum err e, const char *detail, struct arena *arena,
-                           struct http_answer *out);
-void consul_empty_response(struct http_answer *out); /* an empty 200 response */
+void consul_build_error_response(enum err e, const char *detail, struct arena *arena,
+                                 struct http_answer *out);
+void consul_build_empty_response(struct http_answer *out); /* an empty 200 response */
 
 /* True for catalog/services without a filter. Its result changes only with the set of service names
  * and tags, whereas a filtered result can change with any instance or node. */

@@ -43,7 +43,7 @@ static void check_call(const struct consul_call *c, struct arena *arena)
     if (!c->filter)
         return;
     CHECK(jdoc_read(span_text(element), arena, &doc, &fault) == ERR_OK);
-    struct filter_run run;
+    struct consul_filter_state run;
     consul_filter_state_init(&run, arena->alloc);
     (void)consul_filter_matches(c->filter, doc, &run);
     consul_filter_state_free(&run);

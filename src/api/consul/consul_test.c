@@ -44,7 +44,7 @@ static int fits(const char *text, const char *refused)
         return refused && strncmp(why, refused, strlen(refused)) == 0 ? -1 : -2;
     if (jdoc_read(span_text(entry), &arena, &doc, &fault) != ERR_OK)
         return -3;
-    struct filter_run run;
+    struct consul_filter_state run;
     consul_filter_state_init(&run, &heap);
     bool found = consul_filter_matches(f, doc, &run);
     consul_filter_state_free(&run);

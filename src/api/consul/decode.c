@@ -63,8 +63,8 @@ static bool read_texts(struct reading *r, const struct jdoc *v, const char *name
     return true;
 }
 
-bool consul_decode_pairs(struct reading *r, const struct jdoc *v, const char *name,
-                         const struct catalog_pair **out, size_t *n)
+bool consul_decode_string_map(struct reading *r, const struct jdoc *v, const char *name,
+                              const struct catalog_pair **out, size_t *n)
 {
     if (v->type != JDOC_OBJECT)
         return consul_reject_wrong_type(r, v, name, "map[string]string");
@@ -99,7 +99,7 @@ static bool is_request_token(const struct reading *r, struct span token)
     return !any;
 }
 
-bool consul_check_body_token(struct reading *r, const struct jdoc *v, void *into)
+bool consul_validate_acl_token_field(struct reading *r, const struct jdoc *v, void *into)
 {
     (void)into;
     if (r->for_agent || v->type != JDOC_STRING || !v->text.len || is_request_token(r, v->text))
@@ -108,7 +108,7 @@ bool consul_check_body_token(struct reading *r, const struct jdoc *v, void *into
                          "Invalid Token: it is not the request's; send it in X-Consul-Token");
 }
 
-bool consul_is_zero_value(const struct jdoc *v)
+bool consul_json_is_empty_or_default(const struct jdoc *v)
 {
     if (v->type == JDOC_BOOL)
         return !v->truth;
@@ -117,7 +117,7 @@ bool consul_is_zero_value(const struct jdoc *v)
     if (v->type == JDOC_STRING)
         return !v->text.len || span_is(v->text, "default");
     for (uint32_t i = 0; i < v->n; i++)
-        if (!consul_is_zero_value(&v->items[i]))
+        if (!consul_json_is_empty_or_default(&v->items[i]))
             return false;
     return true;
 }
@@ -154,11 +154,11 @@ static bool read_field(struct reading *r, const struct member *m, const struct j
         *(const struct jdoc **)at = v;
         return true;
     case SHAPE_TARGET:
-        if (!consul_is_zero_value(v))
+        if (!consul_json_is_empty_or_default(v))
             *(const char **)at = m->name;
         return true;
     case SHAPE_EMPTY:
-        return consul_is_zero_value(v) ||
+        return consul_json_is_empty_or_default(v) ||
                consul_reject(r, 400, "Invalid %s: it is not offered here", m->name);
     case SHAPE_IGNORED:
         return true;

@@ -67,7 +67,7 @@ static bool decode_check(struct reading *r, const struct jdoc *v, struct consul_
         return false;
     if (!c.name.len)
         return consul_reject(r, 400, "Missing check name");
-    if (!consul_is_valid_status(c.status))
+    if (!consul_is_valid_check_status(c.status))
         return consul_reject(r, 400, "Bad check status");
     if (c.id.len > CATALOG_ID_MAX)
         return consul_reject(r, 400, "Invalid check: an ID has at most %d bytes", CATALOG_ID_MAX);
@@ -123,8 +123,9 @@ void consul_copy_definition(const struct consul_definition *d, struct arena *are
     CHECK(decode(&s.r, v, out));
 }
 
-void consul_build_maintenance_entry(struct span service_id, struct span reason, struct span token,
-                                    struct arena *arena, struct consul_definition *out)
+void consul_build_maintenance_definition(struct span service_id, struct span reason,
+                                         struct span token, struct arena *arena,
+                                         struct consul_definition *out)
 {
     struct buf b;
     struct jsonw w;
@@ -297,7 +298,7 @@ static size_t collect_checks(const struct source *s, const struct jdoc *service,
             if (!is_named(field, single ? "Check" : "Checks", NULL))
                 continue;
             for (uint32_t k = 0; k < count_of(field) && n < max; k++)
-                if (!consul_is_zero_value(item_of(field, k)) ||
+                if (!consul_json_is_empty_or_default(item_of(field, k)) ||
                     (!single && field->type == JDOC_ARRAY))
                     out[n++] = item_of(field, k);
         }

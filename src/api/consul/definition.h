@@ -55,8 +55,9 @@ bool consul_parse_definitions(struct span text, enum consul_source source, struc
                               struct arena *arena, struct consul_definitions *out) MUST_CHECK;
 void consul_copy_definition(const struct consul_definition *d, struct arena *arena,
                             struct consul_definition *out);
-void consul_build_maintenance_entry(struct span service_id, struct span reason, struct span token,
-                                    struct arena *arena, struct consul_definition *out);
+void consul_build_maintenance_definition(struct span service_id, struct span reason,
+                                         struct span token, struct arena *arena,
+                                         struct consul_definition *out);
 void consul_write_definitions(const struct consul_definition *const *list, size_t n,
                               struct buf *out);
 /* True if the text can be sent in a header as it is. */
@@ -92,10 +93,10 @@ struct consul_host {
     size_t n;
 };
 
-/* True for the reads that consul_write_agent_local_response answers. */
+/* True for the reads that consul_build_agent_local_read_response answers. */
 bool consul_is_agent_local_read(const struct consul_call *c);
 /* Answers a read of the agent's own services or checks, which `host` lists. Writes the response
  * body into `body`, to which *out then points. */
-void consul_write_agent_local_response(const struct consul_call *c, const struct consul_host *host,
-                                       struct buf *body, struct arena *arena,
-                                       struct http_answer *out);
+void consul_build_agent_local_read_response(const struct consul_call *c,
+                                            const struct consul_host *host, struct buf *body,
+                                            struct arena *arena, struct http_answer *out);

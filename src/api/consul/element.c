@@ -23,19 +23,19 @@ static size_t stored_bytes(const struct catalog_instance *i)
     return bytes;
 }
 
-static void grant_steps(struct telling *t, size_t stored)
+static void grant_steps(struct consul_response_writer *t, size_t stored)
 {
     t->run.steps_left += (int64_t)(STEPS_PER_ELEMENT + STEPS_PER_STORED_BYTE * stored);
 }
 
-bool consul_response_within_budget(struct telling *t)
+bool consul_response_within_budget(struct consul_response_writer *t)
 {
     if (t->err == ERR_OK && t->view->charge)
         t->err = t->view->charge(t->view->context, t->w.out->len);
     return t->err == ERR_OK && !t->run.exhausted;
 }
 
-bool consul_may_read_service(const struct telling *t, struct span service)
+bool consul_may_read_service(const struct consul_response_writer *t, struct span service)
 {
     const struct consul_view *v = t->view;
     return !v->may_read || v->may_read(v->context, t->call->name_space, service);
@@ -43,7 +43,8 @@ bool consul_may_read_service(const struct telling *t, struct span service)
 
 /* ---- nodes ---- */
 
-static const struct catalog_record *node_record(struct telling *t, const struct catalog_agent *a)
+static const struct catalog_record *node_record(struct consul_response_writer *t,
+                                                const struct catalog_agent *a)
 {
     if (t->node == a)
         return &t->node_record;
@@ -62,8 +63,8 @@ static const struct catalog_record *node_record(struct telling *t, const struct 
 
 /* Writes a node's ID as the JSON field `name`. If the node was registered without an ID, a UUID is
  * derived from the first 16 bytes of the SHA-256 of `address`. */
-void consul_write_node_id(struct telling *t, const char *name, const struct catalog_agent *a,
-                          struct span address)
+void consul_write_node_id(struct consul_response_writer *t, const char *name,
+                          const struct catalog_agent *a, struct span address)
 {
     uint8_t hash[EVP_MAX_MD_SIZE];
     char id[UUID_TEXT];
@@ -79,7 +80,7 @@ void consul_write_node_id(struct telling *t, const char *name, const struct cata
     jsonw_put_text(&t->w, name, span_of(id, UUID_TEXT));
 }
 
-static void write_node_name(struct telling *t, const struct catalog_agent *a)
+static void write_node_name(struct consul_response_writer *t, const struct catalog_agent *a)
 {
     char name[CATALOG_NODE_NAME];
     /* If the node is a cluster member of another region, read its name from the node's record. The
@@ -98,7 +99,7 @@ static bool has_tagged(const struct catalog_record *r, const char *name)
 
 /* Writes a node's "TaggedAddresses". Unless the node was registered by name, missing "lan" and
  * "wan" entries are filled in with the host's address, as a Consul agent does. */
-static void write_node_addresses(struct telling *t, const struct catalog_agent *a,
+static void write_node_addresses(struct consul_response_writer *t, const struct catalog_agent *a,
                                  const struct catalog_record *r)
 {
     static const char *const names[][4] = { { "lan", "lan_ipv4", "wan", "wan_ipv4" },
@@ -116,19 +117,20 @@ static void write_node_addresses(struct telling *t, const struct catalog_agent *
     jsonw_object_end(&t->w);
 }
 
-void consul_write_empty_object(struct telling *t, const char *name)
+void consul_write_empty_object(struct consul_response_writer *t, const char *name)
 {
     jsonw_put_object(&t->w, name);
     jsonw_object_end(&t->w);
 }
 
-void consul_write_raft_indexes(struct telling *t, int64_t create, int64_t modify)
+void consul_write_raft_indexes(struct consul_response_writer *t, int64_t create, int64_t modify)
 {
     jsonw_put_number(&t->w, "CreateIndex", create);
     jsonw_put_number(&t->w, "ModifyIndex", modify);
 }
 
-void consul_write_node_fields(struct telling *t, const struct catalog_agent *a, const char *meta)
+void consul_write_node_fields(struct consul_response_writer *t, const struct catalog_agent *a,
+                              const char *meta)
 {
     struct catalog_record r = *node_record(t, a);
     consul_write_node_id(t, "ID", a, a->text);
@@ -139,7 +141,7 @@ void consul_write_node_fields(struct telling *t, const struct catalog_agent *a, 
     consul_write_meta(t, meta, &r);
 }
 
-bool consul_node_meta_matches(struct telling *t, const struct catalog_agent *a)
+bool consul_node_meta_matches(struct consul_response_writer *t, const struct catalog_agent *a)
 {
     size_t found = 0;
     if (!t->call->n_node_meta)
@@ -152,7 +154,7 @@ bool consul_node_meta_matches(struct telling *t, const struct catalog_agent *a)
     return found == t->call->n_node_meta;
 }
 
-void consul_write_node(struct telling *t, const struct catalog_agent *a)
+void consul_write_node(struct consul_response_writer *t, const struct catalog_agent *a)
 {
     jsonw_object(&t->w);
     consul_write_node_fields(t, a, "Meta");
@@ -166,12 +168,12 @@ void consul_write_node(struct telling *t, const struct catalog_agent *a)
 
 /* ---- filtering elements ---- */
 
-struct mark consul_begin_list_item(const struct telling *t)
+struct mark consul_begin_list_item(const struct consul_response_writer *t)
 {
     return (struct mark){ t->w.out->len, t->w.comma };
 }
 
-static bool passes_filter(struct telling *t, struct span element, bool named)
+static bool passes_filter(struct consul_response_writer *t, struct span element, bool named)
 {
     struct jdoc_fault fault;
     struct jdoc *doc;
@@ -195,7 +197,8 @@ static bool passes_filter(struct telling *t, struct span element, bool named)
 /* Applies the request's ?filter= to the JSON written since `mark`. That JSON is one array element
  * or, if `named` is set, one object field. If it does not match, removes it from the output and
  * returns false. */
-bool consul_end_and_filter_item(struct telling *t, struct mark mark, bool named)
+bool consul_end_list_item_and_apply_filter(struct consul_response_writer *t, struct mark mark,
+                                           bool named)
 {
     if (!t->call->filter ||
         passes_filter(t, span_from(buf_all(t->w.out), mark.at + mark.comma), named))
@@ -207,24 +210,26 @@ bool consul_end_and_filter_item(struct telling *t, struct mark mark, bool named)
 
 /* ---- instances ---- */
 
-static void describe(const struct catalog_instance *i, struct shown *out)
+static void describe(const struct catalog_instance *i, struct consul_parsed_instance *out)
 {
-    *out = (struct shown){ .instance = i,
-                           .id = catalog_instance_id(i),
-                           .agent = i->agent,
-                           .created = catalog_instance_create_revision(i),
-                           .modified = catalog_instance_mod_revision(i) };
+    *out = (struct consul_parsed_instance){ .instance = i,
+                                            .id = catalog_instance_id(i),
+                                            .agent = i->agent,
+                                            .created = catalog_instance_create_revision(i),
+                                            .modified = catalog_instance_mod_revision(i) };
 }
 
-void consul_load_instance(struct telling *t, const struct catalog_instance *i, struct shown *out)
+void consul_load_instance(struct consul_response_writer *t, const struct catalog_instance *i,
+                          struct consul_parsed_instance *out)
 {
     grant_steps(t, stored_bytes(i));
     describe(i, out);
     arena_reset(&t->record);
-    catalog_read_instance(i, &t->record, &out->record);
+    catalog_read_instance_record(i, &t->record, &out->record);
 }
 
-void consul_write_meta(struct telling *t, const char *name, const struct catalog_record *r)
+void consul_write_meta(struct consul_response_writer *t, const char *name,
+                       const struct catalog_record *r)
 {
     jsonw_put_object(&t->w, name);
     for (size_t i = 0; i < r->n_meta; i++) {
@@ -234,8 +239,8 @@ void consul_write_meta(struct telling *t, const char *name, const struct catalog
     jsonw_object_end(&t->w);
 }
 
-static void write_tagged_address(struct telling *t, struct span name, struct span address,
-                                 int64_t port)
+static void write_tagged_address(struct consul_response_writer *t, struct span name,
+                                 struct span address, int64_t port)
 {
     jsonw_key(&t->w, name);
     jsonw_object(&t->w);
@@ -246,7 +251,7 @@ static void write_tagged_address(struct telling *t, struct span name, struct spa
 
 /* Consul adds "lan_ipv4" and "wan_ipv4" (or their IPv6 forms) to an instance that was registered
  * with an IP address. It omits the field if it is empty. */
-void consul_write_tagged_addresses(struct telling *t, const char *name,
+void consul_write_tagged_addresses(struct consul_response_writer *t, const char *name,
                                    const struct catalog_record *r)
 {
     static const char *const added[][2] = { { "lan_ipv4", "wan_ipv4" },
@@ -266,7 +271,8 @@ void consul_write_tagged_addresses(struct telling *t, const char *name,
     jsonw_object_end(&t->w);
 }
 
-void consul_write_weights(struct telling *t, const char *name, const struct catalog_record *r)
+void consul_write_weights(struct consul_response_writer *t, const char *name,
+                          const struct catalog_record *r)
 {
     jsonw_put_object(&t->w, name);
     jsonw_put_number(&t->w, "Passing", r->passing);
@@ -276,14 +282,16 @@ void consul_write_weights(struct telling *t, const char *name, const struct cata
 
 /* Writes the empty Proxy and Connect fields that Consul returns for an instance outside its service
  * mesh. */
-void consul_write_empty_mesh_fields(struct telling *t, const char *proxy, const char *connect)
+void consul_write_empty_mesh_fields(struct consul_response_writer *t, const char *proxy,
+                                    const char *connect)
 {
     jsonw_put_raw(&t->w, proxy, SPAN("{\"MeshGateway\":{},\"Expose\":{}}"));
     consul_write_empty_object(t, connect);
 }
 
 /* Writes the fields of AgentService in Consul's api package. */
-void consul_write_instance_fields(struct telling *t, const struct shown *s, bool registered)
+void consul_write_instance_fields(struct consul_response_writer *t,
+                                  const struct consul_parsed_instance *s, bool registered)
 {
     const struct catalog_record *r = &s->record;
     jsonw_put_text_if_set(&t->w, "Kind", r->kind);
@@ -304,7 +312,8 @@ void consul_write_instance_fields(struct telling *t, const struct shown *s, bool
     }
 }
 
-void consul_write_service(struct telling *t, const struct shown *s, bool registered)
+void consul_write_service(struct consul_response_writer *t, const struct consul_parsed_instance *s,
+                          bool registered)
 {
     jsonw_object(&t->w);
     consul_write_instance_fields(t, s, registered);
@@ -318,8 +327,8 @@ static struct span status_text(enum catalog_status s)
     return span_text(catalog_status_text(s == CATALOG_MAINTENANCE ? CATALOG_CRITICAL : s));
 }
 
-static void write_check_object(struct telling *t, const struct shown *s,
-                               const struct check_fields *c)
+static void write_check_object(struct consul_response_writer *t,
+                               const struct consul_parsed_instance *s, const struct check_fields *c)
 {
     bool own = s->id.len > 0;
     jsonw_object(&t->w);
@@ -340,7 +349,8 @@ static void write_check_object(struct telling *t, const struct shown *s,
     jsonw_object_end(&t->w);
 }
 
-void consul_write_check(struct telling *t, const struct shown *s, const struct check_fields *c)
+void consul_write_check(struct consul_response_writer *t, const struct consul_parsed_instance *s,
+                        const struct check_fields *c)
 {
     if (t->state.len && !span_equal(t->state, status_text(c->status)))
         return;
@@ -349,10 +359,11 @@ void consul_write_check(struct telling *t, const struct shown *s, const struct c
         jsonw_key(&t->w, c->id);
     write_check_object(t, s, c);
     if (t->filters)
-        (void)consul_end_and_filter_item(t, mark, t->named);
+        (void)consul_end_list_item_and_apply_filter(t, mark, t->named);
 }
 
-void consul_write_maintenance_check(struct telling *t, const struct shown *s, struct span reason,
+void consul_write_maintenance_check(struct consul_response_writer *t,
+                                    const struct consul_parsed_instance *s, struct span reason,
                                     int64_t modified)
 {
     bool own = s->id.len > 0;
@@ -374,13 +385,13 @@ void consul_write_maintenance_check(struct telling *t, const struct shown *s, st
     consul_write_check(t, s, &c);
 }
 
-static void write_checks(struct telling *t, const struct shown *s,
+static void write_checks(struct consul_response_writer *t, const struct consul_parsed_instance *s,
                          const struct catalog_check *except)
 {
     const struct kv_version *health = s->instance->health;
     struct span reason;
     arena_reset(&t->own);
-    if (catalog_in_maintenance(s->instance, &t->own, &reason))
+    if (catalog_instance_is_in_maintenance(s->instance, &t->own, &reason))
         consul_write_maintenance_check(t, s, reason, s->instance->maintenance->mod_revision);
     for (size_t i = 0; i < s->record.n_checks; i++) {
         const struct catalog_check *from = &s->record.checks[i];
@@ -397,7 +408,8 @@ static void write_checks(struct telling *t, const struct shown *s,
     }
 }
 
-void consul_write_instance_checks(struct telling *t, const struct shown *s)
+void consul_write_instance_checks(struct consul_response_writer *t,
+                                  const struct consul_parsed_instance *s)
 {
     write_checks(t, s, NULL);
 }
@@ -410,9 +422,10 @@ const struct catalog_check *consul_find_heartbeat_check(const struct catalog_rec
     return NULL;
 }
 
-void consul_write_agent_checks(struct telling *t, const struct catalog_agent *a, bool serf)
+void consul_write_node_checks(struct consul_response_writer *t, const struct catalog_agent *a,
+                              bool serf)
 {
-    struct shown s = { .agent = a, .created = 1 };
+    struct consul_parsed_instance s = { .agent = a, .created = 1 };
     struct check_fields alive = { .id = SPAN(CONSUL_HOST_CHECK),
                                   .name = SPAN("Serf Health Status"),
                                   .output = SPAN("Agent alive and reachable"),
@@ -427,10 +440,11 @@ void consul_write_agent_checks(struct telling *t, const struct catalog_agent *a,
     write_checks(t, &s, serf ? NULL : consul_find_heartbeat_check(&s.record));
 }
 
-void consul_write_all_checks(struct telling *t, const struct shown *s)
+void consul_write_node_and_instance_checks(struct consul_response_writer *t,
+                                           const struct consul_parsed_instance *s)
 {
     jsonw_put_array(&t->w, "Checks");
-    consul_write_agent_checks(t, s->agent, true);
+    consul_write_node_checks(t, s->agent, true);
     consul_write_instance_checks(t, s);
     jsonw_array_end(&t->w);
 }

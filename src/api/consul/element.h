@@ -5,7 +5,7 @@
 #include "wire/json/json.h"
 
 /* The state of writing one response. */
-struct telling {
+struct consul_response_writer {
     const struct consul_call *call;
     const struct consul_view *view;
     struct arena *arena;
@@ -17,7 +17,7 @@ struct telling {
     const struct catalog_agent *node;
     struct catalog_record node_record;
     struct arena node_arena;
-    struct filter_run run;
+    struct consul_filter_state run;
     enum err err; /* set if the response exceeds its budget */
     struct jsonw w;
     struct http_answer *out;
@@ -33,7 +33,7 @@ struct mark {
 };
 
 /* An instance with its parsed record. */
-struct shown {
+struct consul_parsed_instance {
     /* NULL if this struct describes a node (agent) rather than a service instance. */
     const struct catalog_instance *instance;
     const struct catalog_agent *agent;
@@ -44,39 +44,47 @@ struct shown {
 
 /* Returns false if the response is too large or its filter too expensive. The caller must then stop
  * its loop. */
-bool consul_response_within_budget(struct telling *t);
+bool consul_response_within_budget(struct consul_response_writer *t);
 
 /* ---- fields and elements ---- */
 
-void consul_write_raft_indexes(struct telling *t, int64_t create, int64_t modify);
+void consul_write_raft_indexes(struct consul_response_writer *t, int64_t create, int64_t modify);
 /* True if the caller is allowed to read the service. `service` is the name as escaped in keys; ""
  * stands for node checks. */
-bool consul_may_read_service(const struct telling *t, struct span service);
-void consul_write_node_id(struct telling *t, const char *name, const struct catalog_agent *a,
-                          struct span address);
-void consul_write_empty_object(struct telling *t, const char *name);
+bool consul_may_read_service(const struct consul_response_writer *t, struct span service);
+void consul_write_node_id(struct consul_response_writer *t, const char *name,
+                          const struct catalog_agent *a, struct span address);
+void consul_write_empty_object(struct consul_response_writer *t, const char *name);
 /* True if the node has all the metadata pairs in the query. */
-bool consul_node_meta_matches(struct telling *t, const struct catalog_agent *a);
-void consul_write_node_fields(struct telling *t, const struct catalog_agent *a, const char *meta);
-void consul_write_node(struct telling *t, const struct catalog_agent *a);
+bool consul_node_meta_matches(struct consul_response_writer *t, const struct catalog_agent *a);
+void consul_write_node_fields(struct consul_response_writer *t, const struct catalog_agent *a,
+                              const char *meta);
+void consul_write_node(struct consul_response_writer *t, const struct catalog_agent *a);
 /* Marks the start of one array element or object field in the output, so that
- * consul_end_and_filter_item can remove it again. */
-struct mark consul_begin_list_item(const struct telling *t);
+ * consul_end_list_item_and_apply_filter can remove it again. */
+struct mark consul_begin_list_item(const struct consul_response_writer *t);
 /* Ends the array element or, if named is set, the object field that began at mark. If it fails the
  * request's filter, removes it from the output and returns false. */
-bool consul_end_and_filter_item(struct telling *t, struct mark mark, bool named);
+bool consul_end_list_item_and_apply_filter(struct consul_response_writer *t, struct mark mark,
+                                           bool named);
 /* Parses an instance's record into *out. The record is valid until the next call. */
-void consul_load_instance(struct telling *t, const struct catalog_instance *i, struct shown *out);
-void consul_write_meta(struct telling *t, const char *name, const struct catalog_record *r);
-void consul_write_tagged_addresses(struct telling *t, const char *name,
+void consul_load_instance(struct consul_response_writer *t, const struct catalog_instance *i,
+                          struct consul_parsed_instance *out);
+void consul_write_meta(struct consul_response_writer *t, const char *name,
+                       const struct catalog_record *r);
+void consul_write_tagged_addresses(struct consul_response_writer *t, const char *name,
                                    const struct catalog_record *r);
-void consul_write_empty_mesh_fields(struct telling *t, const char *proxy, const char *connect);
-void consul_write_weights(struct telling *t, const char *name, const struct catalog_record *r);
-void consul_write_instance_fields(struct telling *t, const struct shown *s, bool as_registered);
+void consul_write_empty_mesh_fields(struct consul_response_writer *t, const char *proxy,
+                                    const char *connect);
+void consul_write_weights(struct consul_response_writer *t, const char *name,
+                          const struct catalog_record *r);
+void consul_write_instance_fields(struct consul_response_writer *t,
+                                  const struct consul_parsed_instance *s, bool as_registered);
 /* Writes an instance. If as_registered is set, writes it exactly as it was registered, because
  * clients compare the result with their registration. Otherwise an empty address is replaced by the
  * agent's. */
-void consul_write_service(struct telling *t, const struct shown *s, bool as_registered);
+void consul_write_service(struct consul_response_writer *t, const struct consul_parsed_instance *s,
+                          bool as_registered);
 
 struct check_fields {
     struct span id, name, notes, output, type;
@@ -85,18 +93,22 @@ struct check_fields {
     const struct catalog_check *definition; /* NULL for a built-in check */
 };
 /* Writes a check of the instance or node, if it passes the request's filter. */
-void consul_write_check(struct telling *t, const struct shown *s, const struct check_fields *c);
+void consul_write_check(struct consul_response_writer *t, const struct consul_parsed_instance *s,
+                        const struct check_fields *c);
 /* Writes the check that shows the maintenance of the instance or node. */
-void consul_write_maintenance_check(struct telling *t, const struct shown *s, struct span reason,
+void consul_write_maintenance_check(struct consul_response_writer *t,
+                                    const struct consul_parsed_instance *s, struct span reason,
                                     int64_t modified);
 /* Writes the instance's own checks, and a maintenance check if it is in maintenance. */
-void consul_write_instance_checks(struct telling *t, const struct shown *s);
+void consul_write_instance_checks(struct consul_response_writer *t,
+                                  const struct consul_parsed_instance *s);
 /* Writes the host's checks, which apply to all its instances, and optionally Consul's "serfHealth"
  * check. */
-void consul_write_agent_checks(struct telling *t, const struct catalog_agent *a,
-                               bool with_serf_health);
+void consul_write_node_checks(struct consul_response_writer *t, const struct catalog_agent *a,
+                              bool with_serf_health);
 /* Writes the field "Checks" with the host's and the instance's checks. */
-void consul_write_all_checks(struct telling *t, const struct shown *s);
+void consul_write_node_and_instance_checks(struct consul_response_writer *t,
+                                           const struct consul_parsed_instance *s);
 /* Returns the check that an agent's heartbeats keep passing, or NULL if the node has none. */
 const struct catalog_check *consul_find_heartbeat_check(const struct catalog_record *node);
 
@@ -104,9 +116,10 @@ const struct catalog_check *consul_find_heartbeat_check(const struct catalog_rec
 
 /* Sets up the scratch arenas of `t` and calls `write`. The caller must set t->call, t->view,
  * t->arena and t->out. */
-void consul_run_response_writer(struct telling *t, void (*write)(struct telling *t),
-                                struct buf *body);
+void consul_run_response_writer(struct consul_response_writer *t,
+                                void (*write)(struct consul_response_writer *t), struct buf *body);
 /* Writes the response to GET agent/service/ID. `s` is NULL if the service is unknown. */
-void consul_respond_one_service(struct telling *t, const struct shown *s);
-void consul_respond_health_status(struct telling *t, enum catalog_status status);
-void consul_respond_health_not_found(struct telling *t);
+void consul_respond_one_service(struct consul_response_writer *t,
+                                const struct consul_parsed_instance *s);
+void consul_respond_health_status(struct consul_response_writer *t, enum catalog_status status);
+void consul_respond_health_not_found(struct consul_response_writer *t);

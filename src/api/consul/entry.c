@@ -20,14 +20,14 @@ struct external_check {
 static bool read_node_meta(struct reading *r, const struct jdoc *v, void *into)
 {
     struct catalog_record *facts = &((struct given_entry *)into)->facts;
-    return consul_decode_pairs(r, v, "NodeMeta", &facts->meta, &facts->n_meta);
+    return consul_decode_string_map(r, v, "NodeMeta", &facts->meta, &facts->n_meta);
 }
 
 static bool read_tagged_addresses(struct reading *r, const struct jdoc *v, void *into)
 {
     struct catalog_record *facts = &((struct given_entry *)into)->facts;
     const struct catalog_pair *pairs;
-    if (!consul_decode_pairs(r, v, "TaggedAddresses", &pairs, &facts->n_tagged))
+    if (!consul_decode_string_map(r, v, "TaggedAddresses", &pairs, &facts->n_tagged))
         return false;
     struct catalog_tagged *tagged =
         ARENA_ARRAY(r->arena, struct catalog_tagged, facts->n_tagged + 1);
@@ -87,14 +87,14 @@ static bool read_external_check(struct reading *r, const struct jdoc *v,
     c.is.id = c.is.id.len ? c.is.id : c.is.name;
     if (!c.is.id.len)
         return consul_reject(r, 400, "Missing check name");
-    if (!consul_is_valid_status(c.is.status))
+    if (!consul_is_valid_check_status(c.is.status))
         return consul_reject(r, 400, "Bad check status");
     if (c.is.service_id.len && !consul_validate_service_check_id(r, c.is.id))
         return false;
     out->check = consul_check_to_catalog(&c.is);
     out->check.type = SPAN_NONE;
     out->check.hide_after_ms = NEVER_HIDE_MS;
-    if (c.definition && !consul_is_zero_value(c.definition)) {
+    if (c.definition && !consul_json_is_empty_or_default(c.definition)) {
         if (!consul_decode_check_fields(r, c.definition, &how))
             return false;
         how.id = c.is.id;
@@ -232,8 +232,8 @@ bool consul_parse_entry_register(struct reading *r)
 static bool describes_part(const struct given_entry *g)
 {
     return g->id.len || (!g->address.len && (g->facts.n_meta || g->facts.n_tagged)) ||
-           (g->service && !consul_is_zero_value(g->service)) ||
-           (g->check && !consul_is_zero_value(g->check)) || (g->checks && g->checks->n);
+           (g->service && !consul_json_is_empty_or_default(g->service)) ||
+           (g->check && !consul_json_is_empty_or_default(g->check)) || (g->checks && g->checks->n);
 }
 
 bool consul_parse_entry_deregister(struct reading *r)

@@ -755,7 +755,7 @@ struct filter_matcher {
     size_t item_steps, class_weight, position;
 };
 
-bool consul_filter_charge_budget(struct filter_run *run, size_t steps)
+bool consul_filter_charge_budget(struct consul_filter_state *run, size_t steps)
 {
     run->steps_left -= (int64_t)steps;
     run->exhausted = run->exhausted || run->steps_left < 0;
@@ -764,7 +764,7 @@ bool consul_filter_charge_budget(struct filter_run *run, size_t steps)
 
 static int count_item(pcre2_callout_block *block, void *context)
 {
-    struct filter_run *run = context;
+    struct consul_filter_state *run = context;
     struct filter_matcher *m = run->matcher;
     size_t at = block->current_position, read = at > m->position ? at - m->position : 0;
     m->position = at;
@@ -785,7 +785,7 @@ static void matcher_free(void *block, void *alloc)
         mem_sized_free(alloc, block);
 }
 
-static struct filter_matcher *matcher_of(struct filter_run *run)
+static struct filter_matcher *matcher_of(struct consul_filter_state *run)
 {
     if (run->matcher)
         return run->matcher;
@@ -799,12 +799,12 @@ static struct filter_matcher *matcher_of(struct filter_run *run)
     return m;
 }
 
-void consul_filter_state_init(struct filter_run *run, struct alloc *alloc)
+void consul_filter_state_init(struct consul_filter_state *run, struct alloc *alloc)
 {
-    *run = (struct filter_run){ .alloc = alloc, .steps_left = FILTER_STEPS };
+    *run = (struct consul_filter_state){ .alloc = alloc, .steps_left = FILTER_STEPS };
 }
 
-void consul_filter_state_free(struct filter_run *run)
+void consul_filter_state_free(struct consul_filter_state *run)
 {
     struct filter_matcher *m = run->matcher;
     if (!m)
@@ -815,7 +815,8 @@ void consul_filter_state_free(struct filter_run *run)
     mem_free(run->alloc, m, sizeof(*m));
 }
 
-static bool matches_pattern(const struct filter *f, struct span text, struct filter_run *run)
+static bool matches_pattern(const struct filter *f, struct span text,
+                            struct consul_filter_state *run)
 {
     struct filter_matcher *m = matcher_of(run);
     size_t reach = f->item_reach < text.len ? f->item_reach : text.len;
@@ -858,7 +859,8 @@ static bool equals(const struct filter *f, const struct jdoc *v)
     return v->type == JDOC_STRING && span_equal(v->text, f->value);
 }
 
-static bool matches_value(const struct filter *f, const struct jdoc *v, struct filter_run *run)
+static bool matches_value(const struct filter *f, const struct jdoc *v,
+                          struct consul_filter_state *run)
 {
     bool found = false;
     bool scans = f->match == MATCH_IN || f->match == MATCH_PATTERN;
@@ -893,7 +895,7 @@ static bool missing_key_result(const struct filter *f)
 
 /* Evaluates a match whose selector component is missing from the element. An omitted field has its
  * type's zero value, so an omitted map has no keys and an omitted list has no items. */
-static bool matches_omitted(const struct filter *f, size_t part, struct filter_run *run)
+static bool matches_omitted(const struct filter *f, size_t part, struct consul_filter_state *run)
 {
     struct jdoc zero = { .type = JDOC_NULL };
     if (part < f->through_list)
@@ -910,7 +912,7 @@ static bool matches_omitted(const struct filter *f, size_t part, struct filter_r
 }
 
 static bool matches_from(const struct filter *f, const struct jdoc *v, size_t part,
-                         struct filter_run *run)
+                         struct consul_filter_state *run)
 {
     for (; part < f->n_path; part++) {
         if (v->type == JDOC_ARRAY) {
@@ -927,7 +929,7 @@ static bool matches_from(const struct filter *f, const struct jdoc *v, size_t pa
 }
 
 bool consul_filter_matches(const struct filter *f, const struct jdoc *element,
-                           struct filter_run *run)
+                           struct consul_filter_state *run)
 {
     switch (f->kind) {
     case NODE_AND:

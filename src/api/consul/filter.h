@@ -47,7 +47,7 @@ const struct filter *consul_filter_compile(struct span text, const struct filter
 /* The state of applying one request's filter to all elements of the response. `steps_left` is the
  * remaining CPU budget, which the caller may raise or lower. One step is about the time to write
  * and parse one byte of JSON. */
-struct filter_run {
+struct consul_filter_state {
     struct alloc *alloc;
     int64_t steps_left;
     /* True if the CPU budget or the memory for patterns ran out, so the results are invalid. */
@@ -55,10 +55,10 @@ struct filter_run {
     struct filter_matcher *matcher;
 };
 
-void consul_filter_state_init(struct filter_run *run, struct alloc *alloc);
-void consul_filter_state_free(struct filter_run *run);
+void consul_filter_state_init(struct consul_filter_state *run, struct alloc *alloc);
+void consul_filter_state_free(struct consul_filter_state *run);
 /* Subtracts steps from the CPU budget for filtering this response. Returns false if the budget is
  * exhausted. */
-bool consul_filter_charge_budget(struct filter_run *run, size_t steps);
+bool consul_filter_charge_budget(struct consul_filter_state *run, size_t steps);
 bool consul_filter_matches(const struct filter *f, const struct jdoc *element,
-                           struct filter_run *run);
+                           struct consul_filter_state *run);

@@ -10,17 +10,18 @@ struct host_view {
     struct catalog_agent node;
 };
 
-static const struct host_view *view_of(const struct telling *t)
+static const struct host_view *view_of(const struct consul_response_writer *t)
 {
     return t->view->context;
 }
 
 /* Converts one of the agent's services to the struct that the JSON writers take. If `service` is
  * NULL, the result describes the node itself. */
-static struct shown describe(const struct telling *t, const struct consul_host_item *service)
+static struct consul_parsed_instance describe(const struct consul_response_writer *t,
+                                              const struct consul_host_item *service)
 {
     const struct host_view *v = view_of(t);
-    struct shown s = { .agent = &v->node };
+    struct consul_parsed_instance s = { .agent = &v->node };
     if (!service)
         return s;
     s.id = service->is->id;
@@ -30,7 +31,7 @@ static struct shown describe(const struct telling *t, const struct consul_host_i
 }
 
 /* True if the item is a service that matches the request and that the caller may see. */
-static bool is_requested(const struct telling *t, const struct consul_host_item *i)
+static bool is_requested(const struct consul_response_writer *t, const struct consul_host_item *i)
 {
     const struct consul_call *c = t->call;
     if (i->is->kind != CONSUL_IS_SERVICE || !i->visible)
@@ -46,10 +47,10 @@ static bool is_check_of(const struct consul_host_item *i, struct span service_id
     return i->is->kind != CONSUL_IS_SERVICE && span_equal(i->is->service_id, service_id);
 }
 
-static void write_checks(struct telling *t, const struct consul_host_item *service)
+static void write_checks(struct consul_response_writer *t, const struct consul_host_item *service)
 {
     const struct consul_host *h = view_of(t)->host;
-    struct shown s = describe(t, service);
+    struct consul_parsed_instance s = describe(t, service);
     for (const struct consul_host_item *i = h->items; i < h->items + h->n; i++) {
         const struct catalog_check *c = &i->is->check;
         if (!i->visible || !is_check_of(i, s.id))
@@ -67,7 +68,7 @@ static void write_checks(struct telling *t, const struct consul_host_item *servi
     }
 }
 
-static void answer_checks(struct telling *t)
+static void answer_checks(struct consul_response_writer *t)
 {
     const struct consul_host *h = view_of(t)->host;
     t->named = t->filters = true;
@@ -79,38 +80,39 @@ static void answer_checks(struct telling *t)
     jsonw_object_end(&t->w);
 }
 
-static void answer_services(struct telling *t)
+static void answer_services(struct consul_response_writer *t)
 {
     const struct consul_host *h = view_of(t)->host;
     jsonw_object(&t->w);
     for (size_t i = 0; i < h->n && consul_response_within_budget(t); i++) {
         if (!is_requested(t, &h->items[i]))
             continue;
-        struct shown s = describe(t, &h->items[i]);
+        struct consul_parsed_instance s = describe(t, &h->items[i]);
         struct mark mark = consul_begin_list_item(t);
         jsonw_key(&t->w, s.id);
         consul_write_service(t, &s, true);
-        (void)consul_end_and_filter_item(t, mark, true);
+        (void)consul_end_list_item_and_apply_filter(t, mark, true);
     }
     jsonw_object_end(&t->w);
 }
 
-static void answer_service(struct telling *t)
+static void answer_service(struct consul_response_writer *t)
 {
     const struct consul_host *h = view_of(t)->host;
     size_t i = 0;
     while (i < h->n && !is_requested(t, &h->items[i]))
         i++;
-    struct shown s = describe(t, i < h->n ? &h->items[i] : NULL);
+    struct consul_parsed_instance s = describe(t, i < h->n ? &h->items[i] : NULL);
     consul_respond_one_service(t, i < h->n ? &s : NULL);
 }
 
 /* Writes a service's entry in an agent/health response. Returns its aggregated status, the worst
  * among the service's checks and the node's checks. */
-static enum catalog_status write_health(struct telling *t, const struct consul_host_item *service)
+static enum catalog_status write_health(struct consul_response_writer *t,
+                                        const struct consul_host_item *service)
 {
     const struct consul_host *h = view_of(t)->host;
-    struct shown s = describe(t, service);
+    struct consul_parsed_instance s = describe(t, service);
     enum catalog_status worst = service->status;
     for (const struct consul_host_item *i = h->items; i < h->items + h->n; i++)
         if (i->status > worst && (is_check_of(i, s.id) || is_check_of(i, SPAN_NONE)))
@@ -127,7 +129,7 @@ static enum catalog_status write_health(struct telling *t, const struct consul_h
     return worst;
 }
 
-static void answer_health(struct telling *t)
+static void answer_health(struct consul_response_writer *t)
 {
     const struct consul_host *h = view_of(t)->host;
     bool list = t->call->op == CONSUL_AGENT_HEALTH_NAME, found = false;
@@ -150,7 +152,7 @@ static void answer_health(struct telling *t)
         consul_respond_health_not_found(t);
 }
 
-static void (*const answers[CONSUL_OPS])(struct telling *t) = {
+static void (*const answers[CONSUL_OPS])(struct consul_response_writer *t) = {
     [CONSUL_AGENT_CHECKS] = answer_checks,      [CONSUL_AGENT_SERVICES] = answer_services,
     [CONSUL_AGENT_SERVICE] = answer_service,    [CONSUL_AGENT_HEALTH_ID] = answer_health,
     [CONSUL_AGENT_HEALTH_NAME] = answer_health,
@@ -164,14 +166,14 @@ bool consul_is_agent_local_read(const struct consul_call *c)
            !(c->op == CONSUL_AGENT_SERVICE && c->hash.len);
 }
 
-void consul_write_agent_local_response(const struct consul_call *c, const struct consul_host *host,
-                                       struct buf *body, struct arena *arena,
-                                       struct http_answer *out)
+void consul_build_agent_local_read_response(const struct consul_call *c,
+                                            const struct consul_host *host, struct buf *body,
+                                            struct arena *arena, struct http_answer *out)
 {
     struct host_view v = { .view = { .datacenter = host->datacenter, .context = &v },
                            .host = host,
                            .node = { .text = host->node, .named = true } };
-    struct telling t = { .call = c, .view = &v.view, .arena = arena, .out = out };
+    struct consul_response_writer t = { .call = c, .view = &v.view, .arena = arena, .out = out };
     CHECK(consul_is_agent_local_read(c));
     consul_run_response_writer(&t, answers[c->op], body);
 }

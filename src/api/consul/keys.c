@@ -18,7 +18,7 @@ static bool read_number(struct reading *r, struct span text, uint64_t *out)
                          SPAN_ARG(text));
 }
 
-static bool read_put(struct reading *r, struct coordinate_op *op)
+static bool read_put(struct reading *r, struct consul_kv_op *op)
 {
     op->value = r->http->body;
     if (op->value.len > CONSUL_VALUE_MAX)
@@ -43,7 +43,7 @@ static bool read_put(struct reading *r, struct coordinate_op *op)
     return true;
 }
 
-static bool read_delete(struct reading *r, struct coordinate_op *op)
+static bool read_delete(struct reading *r, struct consul_kv_op *op)
 {
     if (r->call->recurse && r->has_cas)
         return consul_reject(r, 400, "Conflicting flags: %.*s", SPAN_ARG(r->http->query));
@@ -61,7 +61,7 @@ bool consul_parse_kv(struct reading *r)
         return consul_reject(r, 400, "Missing key name");
     if (get)
         return true;
-    struct coordinate_op *op = ARENA_NEW(r->arena, struct coordinate_op);
+    struct consul_kv_op *op = ARENA_NEW(r->arena, struct consul_kv_op);
     op->key = c->name;
     c->ops = op;
     c->n_ops = 1;
@@ -111,8 +111,7 @@ static bool decode_value(struct reading *r, struct span text, struct span *out)
     return out->len <= CONSUL_VALUE_MAX || too_large(r, out->len);
 }
 
-static bool read_op(struct reading *r, const struct jdoc *v, size_t place,
-                    struct coordinate_op *out)
+static bool read_op(struct reading *r, const struct jdoc *v, size_t place, struct consul_kv_op *out)
 {
     struct given_op g = { .kv = NULL };
     if (!consul_decode_object(r, v, "operation", op_members, &g))
@@ -120,11 +119,11 @@ static bool read_op(struct reading *r, const struct jdoc *v, size_t place,
     if (!g.kv)
         return consul_reject(r, 400, "Operation %zu is not of KV: others are not offered here",
                              place);
-    *out = (struct coordinate_op){ .verb = consul_kv_parse_txn_verb(g.verb),
-                                   .key = g.key,
-                                   .session = consul_lowercase_session_id(g.session, r->arena),
-                                   .flags = g.flags,
-                                   .index = g.index };
+    *out = (struct consul_kv_op){ .verb = consul_kv_parse_txn_verb(g.verb),
+                                  .key = g.key,
+                                  .session = consul_lowercase_session_id(g.session, r->arena),
+                                  .flags = g.flags,
+                                  .index = g.index };
     if (out->verb == COORDINATE_VERBS) {
         consul_reject(
             r, 409,
@@ -146,7 +145,7 @@ bool consul_parse_txn(struct reading *r)
     if (doc->n > COORDINATE_OPS_MAX)
         return consul_reject(r, 413, "Transaction contains too many operations (%u > %d)", doc->n,
                              COORDINATE_OPS_MAX);
-    struct coordinate_op *ops = ARENA_ARRAY(r->arena, struct coordinate_op, doc->n + 1);
+    struct consul_kv_op *ops = ARENA_ARRAY(r->arena, struct consul_kv_op, doc->n + 1);
     for (uint32_t i = 0; i < doc->n; i++)
         if (!read_op(r, &doc->items[i], i, &ops[i]))
             return false;
@@ -157,9 +156,9 @@ bool consul_parse_txn(struct reading *r)
 
 /* ---- responses ---- */
 
-void consul_json_response(struct span body, struct http_answer *out)
+void consul_build_json_response(struct span body, struct http_answer *out)
 {
-    consul_text_response(200, body, out);
+    consul_build_text_response(200, body, out);
     out->headers[0].value = SPAN("application/json");
 }
 
@@ -170,7 +169,7 @@ static void write_uint64(struct jsonw *w, const char *name, uint64_t value)
     jsonw_put_raw(w, name, span_of(text, (size_t)n));
 }
 
-static void write_entry(struct jsonw *w, const struct coordinate_entry *e, bool with_value,
+static void write_entry(struct jsonw *w, const struct consul_kv_entry *e, bool with_value,
                         int64_t revision)
 {
     jsonw_object(w);
@@ -191,7 +190,7 @@ static void write_entry(struct jsonw *w, const struct coordinate_entry *e, bool 
 /* Writes only the key names. Each is cut after the first separator that follows the prefix, and
  * duplicates are dropped. */
 static void write_names(struct jsonw *w, const struct consul_call *c,
-                        const struct coordinate_entry *entries, size_t n)
+                        const struct consul_kv_entry *entries, size_t n)
 {
     struct span last = SPAN_NONE;
     for (size_t i = 0; i < n; i++) {
@@ -207,7 +206,7 @@ static void write_names(struct jsonw *w, const struct consul_call *c,
     }
 }
 
-void consul_build_kv_response(const struct consul_call *c, const struct coordinate_entry *entries,
+void consul_build_kv_response(const struct consul_call *c, const struct consul_kv_entry *entries,
                               size_t n, struct arena *arena, struct http_answer *out)
 {
     struct buf b;
@@ -219,7 +218,7 @@ void consul_build_kv_response(const struct consul_call *c, const struct coordina
         return;
     }
     if (c->raw && !c->recurse && !c->keys) {
-        consul_text_response(200, entries[0].value, out);
+        consul_build_text_response(200, entries[0].value, out);
         return;
     }
     buf_open(&b, arena->alloc);
@@ -230,10 +229,10 @@ void consul_build_kv_response(const struct consul_call *c, const struct coordina
     for (size_t i = 0; !c->keys && i < n; i++)
         write_entry(&w, &entries[i], true, 0);
     jsonw_array_end(&w);
-    consul_json_response(arena_take(arena, &b), out);
+    consul_build_json_response(arena_take(arena, &b), out);
 }
 
-static void write_results(struct jsonw *w, const struct coordinate_plan *plan, int64_t revision)
+static void write_results(struct jsonw *w, const struct consul_kv_plan *plan, int64_t revision)
 {
     jsonw_put_array(w, "Results");
     for (size_t i = 0; i < plan->n_told; i++) {
@@ -246,7 +245,7 @@ static void write_results(struct jsonw *w, const struct coordinate_plan *plan, i
     jsonw_array_end(w);
 }
 
-static void write_errors(struct jsonw *w, const struct coordinate_plan *plan)
+static void write_errors(struct jsonw *w, const struct consul_kv_plan *plan)
 {
     jsonw_put_array(w, "Errors");
     for (size_t i = 0; i < plan->n_faults; i++) {
@@ -258,10 +257,10 @@ static void write_errors(struct jsonw *w, const struct coordinate_plan *plan)
     jsonw_array_end(w);
 }
 
-void consul_build_txn_response(const struct coordinate_plan *plan, int64_t revision,
+void consul_build_txn_response(const struct consul_kv_plan *plan, int64_t revision,
                                struct arena *arena, struct http_answer *out)
 {
-    struct jsonw *w = http_json_begin(arena);
+    struct jsonw *w = http_begin_json_response(arena);
     if (plan->n_faults) {
         jsonw_put_raw(w, "Results", SPAN("null"));
         write_errors(w, plan);
@@ -269,5 +268,5 @@ void consul_build_txn_response(const struct coordinate_plan *plan, int64_t revis
         write_results(w, plan, revision);
         jsonw_put_raw(w, "Errors", SPAN("null"));
     }
-    http_json_end(w, plan->n_faults ? 409 : 200, arena, out);
+    http_finish_json_response(w, plan->n_faults ? 409 : 200, arena, out);
 }

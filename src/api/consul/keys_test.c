@@ -34,7 +34,7 @@ TEST(consul_keys_become_operations)
 {
     static const struct {
         const char *line, *body;
-        enum coordinate_verb verb;
+        enum consul_kv_verb verb;
         uint64_t index;
     } rows[] = {
         { "PUT /v1/kv/a/b?flags=42", "one", COORDINATE_SET, 0 },
@@ -105,7 +105,7 @@ TEST(consul_keys_are_refused_as_there)
 
 TEST(consul_sessions_are_read)
 {
-    const struct coordinate_session *s = &call.session;
+    const struct consul_session *s = &call.session;
     setup();
     EXPECT(parse_request("PUT /v1/session/create", "") && s->lock_delay_ms == 15000 && !s->deletes);
     EXPECT(s->n_node_checks == 1 && span_is(s->node_checks[0], "serfHealth") && !s->ttl.len);
@@ -136,7 +136,7 @@ TEST(consul_sessions_are_read)
 
 TEST(consul_entries_as_clients_want_them)
 {
-    const struct coordinate_entry list[] = {
+    const struct consul_kv_entry list[] = {
         { .key = SPAN("a/b"),
           .value = SPAN("one"),
           .flags = UINT64_MAX,

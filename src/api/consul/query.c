@@ -21,13 +21,13 @@ struct given_query {
 static bool read_node_meta(struct reading *r, const struct jdoc *v, void *into)
 {
     struct prepared_pairs *out = &((struct given_query *)into)->is.node_meta;
-    return consul_decode_pairs(r, v, "NodeMeta", &out->items, &out->n);
+    return consul_decode_string_map(r, v, "NodeMeta", &out->items, &out->n);
 }
 
 static bool read_service_meta(struct reading *r, const struct jdoc *v, void *into)
 {
     struct prepared_pairs *out = &((struct given_query *)into)->is.service_meta;
-    return consul_decode_pairs(r, v, "ServiceMeta", &out->items, &out->n);
+    return consul_decode_string_map(r, v, "ServiceMeta", &out->items, &out->n);
 }
 
 static const struct member failover_members[] = {
@@ -137,12 +137,13 @@ static void write_definition(struct jsonw *w, const struct prepared_query *q)
     jsonw_object_end(w);
 }
 
-struct span consul_encode_stored_query(struct span id, struct span definition, struct arena *arena)
+struct span consul_encode_prepared_query_record(struct span id, struct span definition,
+                                                struct arena *arena)
 {
     return ARENA_JOIN(arena, SPAN(PREPARED_VALUE_FRONT), id, SPAN("\","), span_from(definition, 1));
 }
 
-void consul_write_query(const struct prepared_query *q, struct buf *out)
+void consul_write_prepared_query(const struct prepared_query *q, struct buf *out)
 {
     struct jsonw w;
     jsonw_open(&w, out);
@@ -175,9 +176,9 @@ static const char *find_fault(const struct given_query *g)
         return "Bad Template.Type: it must be " PREPARED_TEMPLATE_TYPE;
     if (!q->name.len && !q->is_template)
         return "Must provide a Name";
-    if (q->name.len > PREPARED_NAME_MAX || prepared_query_is_id(q->name))
+    if (q->name.len > PREPARED_NAME_MAX || prepared_query_text_is_uuid(q->name))
         return "Bad Name: it has at most 253 bytes, and is not a UUID";
-    if (q->id.len && !prepared_query_is_id(q->id))
+    if (q->id.len && !prepared_query_text_is_uuid(q->id))
         return "Bad ID: it must be a UUID";
     if (!q->service.len)
         return "Must provide a Service name to query";
@@ -228,7 +229,7 @@ static bool read_definition(struct reading *r)
 
 bool consul_parse_query_definition(struct reading *r)
 {
-    if (r->call->op == CONSUL_QUERY && !prepared_query_is_id(r->call->name))
+    if (r->call->op == CONSUL_QUERY && !prepared_query_text_is_uuid(r->call->name))
         return consul_reject(r, 400, "Invalid prepared query ID: it must be a UUID");
     return !http_method_in_list("POST PUT", r->http->method) || read_definition(r);
 }

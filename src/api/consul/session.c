@@ -50,8 +50,7 @@ static const struct member service_check_members[] = {
 };
 
 /* Reads a list of the form [{"ID": "check"}]. */
-static bool read_service_checks(struct reading *r, const struct jdoc *v,
-                                struct coordinate_session *s)
+static bool read_service_checks(struct reading *r, const struct jdoc *v, struct consul_session *s)
 {
     struct span *list = v && v->n ? ARENA_ARRAY(r->arena, struct span, v->n) : NULL;
     for (uint32_t i = 0; v && i < v->n; i++) {
@@ -129,12 +128,12 @@ bool consul_parse_session(struct reading *r)
         checks = with_host_check(checks, r->arena);
     if (checks.n + n_service_checks > COORDINATE_CHECKS_MAX)
         return consul_reject(r, 400, "a session names at most %d checks", COORDINATE_CHECKS_MAX);
-    r->call->session = (struct coordinate_session){ .name = g.name,
-                                                    .deletes = deletes,
-                                                    .lock_delay_ms = g.delay_ms,
-                                                    .ttl = g.ttl,
-                                                    .node_checks = checks.items,
-                                                    .n_node_checks = checks.n };
+    r->call->session = (struct consul_session){ .name = g.name,
+                                                .deletes = deletes,
+                                                .lock_delay_ms = g.delay_ms,
+                                                .ttl = g.ttl,
+                                                .node_checks = checks.items,
+                                                .n_node_checks = checks.n };
     r->call->node = g.node;
     return read_service_checks(r, g.service_checks, &r->call->session);
 }
@@ -165,7 +164,7 @@ bool consul_parse_session_node(struct reading *r)
 
 /* ---- responses ---- */
 
-static void write_session(struct jsonw *w, const struct coordinate_session *s, struct span node)
+static void write_session(struct jsonw *w, const struct consul_session *s, struct span node)
 {
     jsonw_object(w);
     jsonw_put_text(w, "ID", s->id);
@@ -193,9 +192,8 @@ static void write_session(struct jsonw *w, const struct coordinate_session *s, s
     jsonw_object_end(w);
 }
 
-void consul_build_sessions_response(const struct coordinate_session *sessions,
-                                    const struct span *nodes, size_t n, struct arena *arena,
-                                    struct http_answer *out)
+void consul_build_sessions_response(const struct consul_session *sessions, const struct span *nodes,
+                                    size_t n, struct arena *arena, struct http_answer *out)
 {
     struct buf b;
     struct jsonw w;
@@ -205,5 +203,5 @@ void consul_build_sessions_response(const struct coordinate_session *sessions,
     for (size_t i = 0; i < n; i++)
         write_session(&w, &sessions[i], nodes[i]);
     jsonw_array_end(&w);
-    consul_json_response(arena_take(arena, &b), out);
+    consul_build_json_response(arena_take(arena, &b), out);
 }

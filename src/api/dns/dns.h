@@ -48,25 +48,25 @@ enum {
     ZONE_SCAN_MAX = 10000, /* instances examined for one response */
 };
 
-struct zone;
+struct dns_zone;
 
 /* Creates the DNS zone. `domains` is a comma-separated list, such as "consul,svc". `datacenter` is
  * one DNS label; if the cluster is a region, that label is an alias for the region's name. On
  * error, returns NULL and sets *why. */
-struct zone *zone_open(struct alloc *alloc, const char *domains, const char *datacenter,
-                       uint64_t seed, const char **why);
-void zone_close(struct zone *z);
+struct dns_zone *dns_zone_open(struct alloc *alloc, const char *domains, const char *datacenter,
+                               uint64_t seed, const char **why);
+void dns_zone_close(struct dns_zone *z);
 
-struct zone_settings {
+struct dns_zone_settings {
     uint32_t answer_limit; /* most addresses of a service in one response; 0 for no limit */
     uint32_t service_ttl_s, node_ttl_s;
     bool only_passing; /* leave out instances with a warning */
 };
 
-struct zone_view {
-    struct zone_settings settings;
-    /* The local datacenter's label in generated names. If empty, the label given to zone_open is
-     * used. */
+struct dns_zone_view {
+    struct dns_zone_settings settings;
+    /* The local datacenter's label in generated names. If empty, the label given to dns_zone_open
+     * is used. */
     struct span datacenter;
     const struct catalog *catalog;         /* NULL if no state is loaded; gives SERVFAIL */
     const struct catalog_regions *regions; /* NULL if regions are not in use */
@@ -90,7 +90,7 @@ struct zone_view {
 
 /* Describes a partial DNS response that must be completed by querying a recursor (an upstream DNS
  * server). Offsets count from the start of the partial response. */
-struct zone_forward {
+struct dns_zone_forward {
     size_t name_at, name_len; /* the name to ask for; name_len is 0 if no recursor is needed */
     size_t len;               /* length of the partial response, up to the end of its records */
     /* Number of CNAME records that lead from the queried name to the name sent to the recursor. */
@@ -98,25 +98,26 @@ struct zone_forward {
     uint8_t scope;
 };
 
-struct zone_outcome { /* the outcome of a query, for metrics */
+struct dns_zone_outcome { /* the outcome of a query, for metrics */
     enum dns_code code;
     bool cut;
     /* query: a prepared query was executed. failed_over: the answer lists another region's
      * instances. */
     bool query, failed_over;
-    struct zone_forward forward;
+    struct dns_zone_forward forward;
 };
 
 /* Writes the response to a DNS query into out, which holds out_size bytes. Over UDP the size is
  * also limited to what the client accepts. Returns the length, or 0 if no response should be sent.
  * If outcome->forward.name_len is not 0, the response is incomplete: query a recursor, and then
- * call zone_merge_recursor_reply. */
-size_t zone_answer_query(struct zone *z, const struct zone_view *view, struct span message,
-                         bool udp, uint8_t *out, size_t out_size, struct zone_outcome *outcome);
+ * call dns_zone_merge_recursor_reply. */
+size_t dns_zone_answer_query(struct dns_zone *z, const struct dns_zone_view *view,
+                             struct span message, bool udp, uint8_t *out, size_t out_size,
+                             struct dns_zone_outcome *outcome);
 
 /* Completes a response with a recursor's reply. `out` must start with the outcome->forward.len
- * bytes that zone_answer_query wrote for the same message. `reply` must have passed
+ * bytes that dns_zone_answer_query wrote for the same message. `reply` must have passed
  * dns_check_reply, or be empty if no recursor answered. Updates *outcome and returns the length. */
-size_t zone_merge_recursor_reply(const struct zone_settings *settings, struct span message,
-                                 struct span reply, bool udp, uint8_t *out, size_t out_size,
-                                 struct zone_outcome *outcome);
+size_t dns_zone_merge_recursor_reply(const struct dns_zone_settings *settings, struct span message,
+                                     struct span reply, bool udp, uint8_t *out, size_t out_size,
+                                     struct dns_zone_outcome *outcome);

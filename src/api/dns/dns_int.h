@@ -16,7 +16,7 @@ struct domain {
     bool brief; /* true if names in this domain may omit the label "service" */
 };
 
-struct zone {
+struct dns_zone {
     struct alloc *alloc;
     struct prng prng;
     struct domain domains[ZONE_DOMAINS_MAX];
@@ -30,14 +30,14 @@ struct zone {
     } srv[SRV_MAX];
     /* The state of the current response. */
     uint32_t scanned, parsed; /* counted against ZONE_SCAN_MAX and ZONE_TAGGED_MAX */
-    struct zone_forward forward;
+    struct dns_zone_forward forward;
     bool query, failed_over;
 };
 
 /* The lookup of one name. Following a CNAME starts another lookup. */
 struct lookup {
-    struct zone *zone;
-    const struct zone_view *view;
+    struct dns_zone *zone;
+    const struct dns_zone_view *view;
     struct dns_answer *answer;
     unsigned type;
     struct dns_ref owner;
@@ -50,46 +50,47 @@ struct lookup {
 };
 
 /* Looks up l->name and writes its records into the response. */
-enum dns_code zone_lookup(struct lookup *l);
-bool zone_find_domain(struct lookup *l);
+enum dns_code dns_zone_lookup(struct lookup *l);
+bool dns_zone_find_domain(struct lookup *l);
 /* True if the query asks for this type or for ANY. */
-bool zone_query_wants_type(const struct lookup *l, enum dns_type type);
+bool dns_zone_query_wants_type(const struct lookup *l, enum dns_type type);
 /* Joins the name's first n labels with dots. */
-struct span zone_join_labels(const struct lookup *l, size_t n, char out[DNS_NAME_MAX]);
+struct span dns_zone_join_labels(const struct lookup *l, size_t n, char out[DNS_NAME_MAX]);
 
 /* Looks up a service. The first n labels of the queried name are "tag.name" or "_name._tag". */
-enum dns_code zone_lookup_service(struct lookup *l, size_t n);
+enum dns_code dns_zone_lookup_service(struct lookup *l, size_t n);
 /* Looks up a service in the region that is best for the client's address (GeoDNS). */
-enum dns_code zone_lookup_geo(struct lookup *l, size_t n);
+enum dns_code dns_zone_lookup_geo(struct lookup *l, size_t n);
 
 /* Executes the prepared query that the first n labels name. */
-enum dns_code zone_lookup_prepared_query(struct lookup *l, size_t n);
+enum dns_code dns_zone_lookup_prepared_query(struct lookup *l, size_t n);
 
 /* record.c */
-bool zone_put_address(const struct lookup *l, struct dns_ref owner,
-                      const struct catalog_address *a);
+bool dns_zone_put_address(const struct lookup *l, struct dns_ref owner,
+                          const struct catalog_address *a);
 /* For a dual-stack instance, finds its IPv6 address if `primary` is IPv4, and vice versa. The
  * address comes from the tagged address lan_ipv6 or lan_ipv4. Returns false if there is none, if
  * the query does not ask for that record type, or if `i` is NULL. */
-bool zone_find_tagged_address(const struct lookup *l, const struct catalog_instance *i,
-                              const struct catalog_address *primary, struct catalog_address *out);
-bool zone_same_address(const struct catalog_address *a, const struct catalog_address *b);
+bool dns_zone_find_tagged_address(const struct lookup *l, const struct catalog_instance *i,
+                                  const struct catalog_address *primary,
+                                  struct catalog_address *out);
+bool dns_zone_same_address(const struct catalog_address *a, const struct catalog_address *b);
 /* Returns the instance's registered host name in DNS wire format, or an empty span if the name is
  * invalid. */
-struct span zone_read_host_name(const struct lookup *l, const struct catalog_instance *i,
-                                uint8_t out[DNS_NAME_MAX]);
+struct span dns_zone_read_host_name(const struct lookup *l, const struct catalog_instance *i,
+                                    uint8_t out[DNS_NAME_MAX]);
 /* Writes a CNAME to the host name of i, and the records of that name. */
-void zone_put_cname(struct lookup *l, const struct catalog_instance *i);
-void zone_put_node_records(struct lookup *l, const struct catalog_agent *a);
+void dns_zone_put_cname(struct lookup *l, const struct catalog_instance *i);
+void dns_zone_put_node_records(struct lookup *l, const struct catalog_agent *a);
 /* Builds "0a000005.addr.dc1.consul" in wire format. */
-struct span zone_build_host_name_for_ip(const struct lookup *l, const struct catalog_address *a,
-                                        uint8_t out[TARGET_BYTES]);
-void zone_put_soa(const struct lookup *l);
-void zone_put_ns_records(const struct lookup *l, enum dns_section section);
-enum dns_code zone_lookup_reverse(struct lookup *l);
+struct span dns_zone_build_host_name_for_ip(const struct lookup *l, const struct catalog_address *a,
+                                            uint8_t out[TARGET_BYTES]);
+void dns_zone_put_soa(const struct lookup *l);
+void dns_zone_put_ns_records(const struct lookup *l, enum dns_section section);
+enum dns_code dns_zone_lookup_reverse(struct lookup *l);
 /* True if the client may read the host's node record. That requires permission on node records, or
  * on a service that runs on the host. */
-bool zone_may_read_host(const struct lookup *l, const struct catalog_agent *a);
+bool dns_zone_may_read_host(const struct lookup *l, const struct catalog_agent *a);
 /* True if the client may see the host's address: either it may read the host's node record, or the
  * host runs a cluster member. */
-bool zone_is_host_visible(const struct lookup *l, const struct catalog_agent *a);
+bool dns_zone_is_host_visible(const struct lookup *l, const struct catalog_agent *a);

@@ -12,9 +12,9 @@ struct fixture {
     struct kv *kv;
     struct catalog *c;
     struct arena arena;
-    struct zone *zone;
-    struct zone_view view;
-    struct zone_outcome asked;
+    struct dns_zone *zone;
+    struct dns_zone_view view;
+    struct dns_zone_outcome asked;
     size_t most; /* maximum response size; a value below DNS_TCP_BYTES selects UDP */
 };
 
@@ -68,8 +68,8 @@ static void setup(struct fixture *w)
     w->kv = kv_open(&w->heap);
     w->c = catalog_open(&w->heap);
     arena_open(&w->arena, &w->heap);
-    w->zone = zone_open(&w->heap, "consul,SVC,a.svc", "DC1", 1, &why);
-    w->view = (struct zone_view){ .catalog = w->c, .revision = 57, .arena = &w->arena };
+    w->zone = dns_zone_open(&w->heap, "consul,SVC,a.svc", "DC1", 1, &why);
+    w->view = (struct dns_zone_view){ .catalog = w->c, .revision = 57, .arena = &w->arena };
     for (size_t i = 0; i < sizeof(records) / sizeof(records[0]); i++)
         put(w, records[i][0], records[i][1]);
     catalog_set_members(w->c, members, 2);
@@ -77,7 +77,7 @@ static void setup(struct fixture *w)
 
 static bool teardown(struct fixture *w)
 {
-    zone_close(w->zone);
+    dns_zone_close(w->zone);
     catalog_close(w->c);
     kv_close(w->kv);
     arena_close(&w->arena);
@@ -98,8 +98,8 @@ static const char *query(struct fixture *w, unsigned type, const char *name, str
     uint8_t question[DNS_UDP_BYTES];
     size_t n = 0, at = 0;
     struct span message = dns_build_query(question, name, type, opt);
-    size_t len = zone_answer_query(w->zone, &w->view, message, w->most < DNS_TCP_BYTES, room,
-                                   w->most, &w->asked);
+    size_t len = dns_zone_answer_query(w->zone, &w->view, message, w->most < DNS_TCP_BYTES, room,
+                                       w->most, &w->asked);
     dns_format_response(&text, span_of(room, len));
     char *rest = strstr(text.text, "; ");
     for (char *next; rest && n < PARTS_MAX; rest = next) {
@@ -465,11 +465,13 @@ TEST(zone_limits_answers)
     }
     uint8_t question[DNS_UDP_BYTES];
     struct span m = dns_build_query(question, "big.svc", DNS_SRV, SPAN_NONE);
-    m = span_of(room, zone_answer_query(w.zone, &w.view, m, false, room, sizeof(room), &w.asked));
+    m = span_of(room,
+                dns_zone_answer_query(w.zone, &w.view, m, false, room, sizeof(room), &w.asked));
     /* Over TCP the response is full, but has no truncation mark. */
     EXPECT(w.asked.cut && !(dns_read_u16_at(m, 2) & 0x200) && dns_read_u16_at(m, 6) > 1000);
     m = dns_build_query(question, "big.svc", DNS_AAAA, SPAN_NONE);
-    m = span_of(room, zone_answer_query(w.zone, &w.view, m, false, room, sizeof(room), &w.asked));
+    m = span_of(room,
+                dns_zone_answer_query(w.zone, &w.view, m, false, room, sizeof(room), &w.asked));
     EXPECT(dns_read_u16_at(m, 6) == ZONE_TAGGED_MAX);
     w.view.settings.answer_limit = 7;
     static const unsigned types[] = { DNS_A, DNS_AAAA, DNS_ANY };
@@ -525,7 +527,8 @@ TEST(zone_opens_with_sound_domains)
     const char *why = NULL;
     alloc_heap(&heap);
     for (size_t i = 0; i < sizeof(bad) / sizeof(bad[0]); i++)
-        EXPECT(!zone_open(&heap, bad[i], "dc1", 1, &why) && why);
-    EXPECT(!zone_open(&heap, "consul", "", 1, &why) && !zone_open(&heap, "consul", "a.b", 1, &why));
+        EXPECT(!dns_zone_open(&heap, bad[i], "dc1", 1, &why) && why);
+    EXPECT(!dns_zone_open(&heap, "consul", "", 1, &why) &&
+           !dns_zone_open(&heap, "consul", "a.b", 1, &why));
     EXPECT(heap.used == 0);
 }

@@ -6,28 +6,30 @@
 
 enum { REFRESH_S = 3600, RETRY_S = 600, EXPIRE_S = 86400 };
 
-bool zone_put_address(const struct lookup *l, struct dns_ref owner, const struct catalog_address *a)
+bool dns_zone_put_address(const struct lookup *l, struct dns_ref owner,
+                          const struct catalog_address *a)
 {
-    if (a->host == CATALOG_IPV4 && zone_query_wants_type(l, DNS_A))
+    if (a->host == CATALOG_IPV4 && dns_zone_query_wants_type(l, DNS_A))
         return dns_put_record(l->answer, owner, DNS_A, span_of(a->bytes, 4)) != 0;
-    if (a->host == CATALOG_IPV6 && zone_query_wants_type(l, DNS_AAAA))
+    if (a->host == CATALOG_IPV6 && dns_zone_query_wants_type(l, DNS_AAAA))
         return dns_put_record(l->answer, owner, DNS_AAAA, span_of(a->bytes, 16)) != 0;
     return false;
 }
 
-bool zone_same_address(const struct catalog_address *a, const struct catalog_address *b)
+bool dns_zone_same_address(const struct catalog_address *a, const struct catalog_address *b)
 {
     return a->host == b->host && a->host != CATALOG_HOST_NAME &&
            memcmp(a->bytes, b->bytes, a->host == CATALOG_IPV4 ? 4 : 16) == 0;
 }
 
-bool zone_find_tagged_address(const struct lookup *l, const struct catalog_instance *i,
-                              const struct catalog_address *primary, struct catalog_address *out)
+bool dns_zone_find_tagged_address(const struct lookup *l, const struct catalog_instance *i,
+                                  const struct catalog_address *primary,
+                                  struct catalog_address *out)
 {
     bool six = primary->host == CATALOG_IPV4, found = false;
     struct span name = six ? SPAN("lan_ipv6") : SPAN("lan_ipv4");
     struct catalog_record r;
-    if (!i || !i->record || !zone_query_wants_type(l, six ? DNS_AAAA : DNS_A))
+    if (!i || !i->record || !dns_zone_query_wants_type(l, six ? DNS_AAAA : DNS_A))
         return false;
     /* Skip parsing if the raw record does not contain the tag's name. This is the common case: most
      * clients ask for both IPv4 and IPv6, but few instances register both. */
@@ -35,7 +37,7 @@ bool zone_find_tagged_address(const struct lookup *l, const struct catalog_insta
     if (l->zone->parsed == ZONE_TAGGED_MAX || !memmem(value.data, value.len, name.data, name.len))
         return false;
     l->zone->parsed++;
-    catalog_read_instance(i, l->view->arena, &r);
+    catalog_read_instance_record(i, l->view->arena, &r);
     for (size_t k = 0; k < r.n_tagged && !found; k++)
         found = span_equal(r.tagged[k].name, name) &&
                 catalog_parse_address(r.tagged[k].address, out) && out->host != primary->host;
@@ -43,12 +45,12 @@ bool zone_find_tagged_address(const struct lookup *l, const struct catalog_insta
     return found;
 }
 
-struct span zone_read_host_name(const struct lookup *l, const struct catalog_instance *i,
-                                uint8_t out[DNS_NAME_MAX])
+struct span dns_zone_read_host_name(const struct lookup *l, const struct catalog_instance *i,
+                                    uint8_t out[DNS_NAME_MAX])
 {
     struct catalog_record r;
     size_t len = 0;
-    catalog_read_instance(i, l->view->arena, &r);
+    catalog_read_instance_record(i, l->view->arena, &r);
     if (r.address.len && r.address.data[r.address.len - 1] == '.')
         r.address.len--;
     bool good = r.address.len && dns_append_labels(r.address, out, DNS_NAME_MAX - 1, &len);
@@ -61,25 +63,25 @@ struct span zone_read_host_name(const struct lookup *l, const struct catalog_ins
 
 /* Stub resolvers do not follow CNAMEs, so the target's records are added: from the catalog if the
  * target is in one of our domains, and otherwise by a recursor. */
-void zone_put_cname(struct lookup *l, const struct catalog_instance *i)
+void dns_zone_put_cname(struct lookup *l, const struct catalog_instance *i)
 {
     uint8_t bytes[DNS_NAME_MAX];
     if (l->answer->section != DNS_ANSWERS)
         return;
-    struct span name = zone_read_host_name(l, i, bytes);
+    struct span name = dns_zone_read_host_name(l, i, bytes);
     size_t place = name.len ? dns_put_record(l->answer, l->owner, DNS_CNAME, name) : 0;
     if (!place || l->type == DNS_CNAME || ++l->cnames > ZONE_CNAMES_MAX)
         return;
     struct lookup further = *l;
     dns_split_name(name, &further.name);
     further.owner = dns_ref_to_name(place, name);
-    if (!zone_find_domain(&further)) {
+    if (!dns_zone_find_domain(&further)) {
         if (l->type == DNS_A || l->type == DNS_AAAA)
-            l->zone->forward = (struct zone_forward){ .name_at = place, .name_len = name.len };
+            l->zone->forward = (struct dns_zone_forward){ .name_at = place, .name_len = name.len };
     } else if (further.n) {
         /* Add the records of the CNAME's target. Ignore the result, because the response succeeds
          * even if that target does not exist. */
-        (void)zone_lookup(&further);
+        (void)dns_zone_lookup(&further);
     }
 }
 
@@ -89,7 +91,7 @@ static void put_node_metadata(const struct lookup *l, const struct catalog_agent
 {
     struct arena *arena = l->view->arena;
     struct catalog_record r;
-    if (!zone_may_read_host(l, a))
+    if (!dns_zone_may_read_host(l, a))
         return;
     catalog_read_agent_record(a, arena, &r);
     for (size_t k = 0; k < r.n_meta; k++) {
@@ -109,21 +111,21 @@ static void put_node_metadata(const struct lookup *l, const struct catalog_agent
     arena_reset(arena);
 }
 
-void zone_put_node_records(struct lookup *l, const struct catalog_agent *a)
+void dns_zone_put_node_records(struct lookup *l, const struct catalog_agent *a)
 {
     struct catalog_address tagged;
     l->answer->ttl_s = l->view->settings.node_ttl_s;
     if (l->type == DNS_TXT) {
         put_node_metadata(l, a);
     } else if (a->address.host != CATALOG_HOST_NAME) {
-        zone_put_address(l, l->owner, &a->address);
-        if (zone_find_tagged_address(l, a->itself, &a->address, &tagged))
-            zone_put_address(l, l->owner, &tagged);
+        dns_zone_put_address(l, l->owner, &a->address);
+        if (dns_zone_find_tagged_address(l, a->itself, &a->address, &tagged))
+            dns_zone_put_address(l, l->owner, &tagged);
         if (l->type == DNS_ANY && l->answer->section == DNS_ANSWERS)
             put_node_metadata(l, a);
-    } else if (a->itself &&
-               (zone_query_wants_type(l, DNS_A) || l->type == DNS_AAAA || l->type == DNS_CNAME)) {
-        zone_put_cname(l, a->itself);
+    } else if (a->itself && (dns_zone_query_wants_type(l, DNS_A) || l->type == DNS_AAAA ||
+                             l->type == DNS_CNAME)) {
+        dns_zone_put_cname(l, a->itself);
     }
     l->answer->ttl_s = 0;
 }
@@ -149,8 +151,8 @@ static struct span finish_name(const struct lookup *l, const char *kind, uint8_t
     return span_of(out, len + d->len);
 }
 
-struct span zone_build_host_name_for_ip(const struct lookup *l, const struct catalog_address *a,
-                                        uint8_t out[TARGET_BYTES])
+struct span dns_zone_build_host_name_for_ip(const struct lookup *l, const struct catalog_address *a,
+                                            uint8_t out[TARGET_BYTES])
 {
     size_t bytes = a->host == CATALOG_IPV4 ? 4 : 16, len = 1 + 2 * bytes;
     out[0] = (uint8_t)(2 * bytes);
@@ -167,7 +169,7 @@ static struct span build_name(const struct lookup *l, struct span name, const ch
     struct span whole = dns_append_labels(name, out, TARGET_BYTES, &len)
                             ? finish_name(l, kind, out, len)
                             : SPAN_NONE;
-    return whole.len ? whole : zone_build_host_name_for_ip(l, a, out);
+    return whole.len ? whole : dns_zone_build_host_name_for_ip(l, a, out);
 }
 
 /* Builds "ip-10-0-0-5.node.dc1.consul". Falls back to the form "0a000005.addr.dc1.consul" if the
@@ -186,7 +188,7 @@ static struct span build_service_name(const struct lookup *l, struct span key,
                                       const struct catalog_address *a, uint8_t out[TARGET_BYTES])
 {
     if (memchr(key.data, '.', key.len) || memchr(key.data, '%', key.len))
-        return zone_build_host_name_for_ip(l, a, out);
+        return dns_zone_build_host_name_for_ip(l, a, out);
     return build_name(l, key, "\7service", a, out);
 }
 
@@ -203,7 +205,7 @@ static struct dns_ref uncompressed_name(struct span name)
 
 /* Writes the domain's SOA record. Unless the query asks for that record, it goes into the authority
  * section, as an empty answer requires (RFC 2308 2.1). Its negative caching TTL is 0. */
-void zone_put_soa(const struct lookup *l)
+void dns_zone_put_soa(const struct lookup *l)
 {
     struct dns_ref owner = domain_of(l);
     uint8_t labels[] = "\2ns"
@@ -219,7 +221,7 @@ void zone_put_soa(const struct lookup *l)
     dns_put_soa(l->answer, owner, &soa);
 }
 
-void zone_put_ns_records(const struct lookup *l, enum dns_section section)
+void dns_zone_put_ns_records(const struct lookup *l, enum dns_section section)
 {
     const struct catalog_service *s =
         catalog_find_service(l->view->catalog, SPAN(CATALOG_NS), SPAN(CATALOG_MEMBERS));
@@ -239,7 +241,7 @@ void zone_put_ns_records(const struct lookup *l, enum dns_section section)
          * instead. A resolver with QNAME minimization would first query "b.node.dc1.consul", and
          * stop at its NXDOMAIN. */
         names[i] = memchr(name.data, '.', name.len)
-                       ? zone_build_host_name_for_ip(l, &a->address, bytes[i])
+                       ? dns_zone_build_host_name_for_ip(l, &a->address, bytes[i])
                        : build_node_name(l, a, bytes[i]);
         places[i] =
             dns_put_name_record(l->answer, domain_of(l), DNS_NS, uncompressed_name(names[i]));
@@ -292,20 +294,20 @@ static bool read_reverse(const struct dns_name *name, struct catalog_address *ou
 
 /* An address that is not in the catalog gets REFUSED, because this server is not authoritative for
  * it. */
-enum dns_code zone_lookup_reverse(struct lookup *l)
+enum dns_code dns_zone_lookup_reverse(struct lookup *l)
 {
     char text[CATALOG_ADDRESS_TEXT];
     uint8_t bytes[TARGET_BYTES];
     struct catalog_address a;
-    if (!zone_query_wants_type(l, DNS_PTR) || !read_reverse(&l->name, &a))
+    if (!dns_zone_query_wants_type(l, DNS_PTR) || !read_reverse(&l->name, &a))
         return DNS_REFUSED;
     const struct catalog_agent *agent = catalog_find_agent(
         l->view->catalog, SPAN(CATALOG_NS), span_of(text, catalog_format_address(&a, text)));
     const struct catalog_instance *i =
-        agent ? NULL : catalog_find_by_address(l->view->catalog, SPAN(CATALOG_NS), &a);
-    if (i && (!i->service || zone_same_address(&i->agent->address, &a)))
+        agent ? NULL : catalog_find_instance_by_address(l->view->catalog, SPAN(CATALOG_NS), &a);
+    if (i && (!i->service || dns_zone_same_address(&i->agent->address, &a)))
         agent = i->agent;
-    if (agent && !zone_is_host_visible(l, agent))
+    if (agent && !dns_zone_is_host_visible(l, agent))
         return DNS_REFUSED;
     if (!agent && (!i || (l->view->may && !l->view->may(l->view->context, i->service))))
         return DNS_REFUSED;

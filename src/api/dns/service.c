@@ -47,7 +47,8 @@ static const struct catalog_instance *walk_next(struct walk *w)
         w->left--;
         w->at += w->step;
         w->at -= w->at >= w->list->n ? w->list->n : 0;
-        if (catalog_instance_status(i) <= w->worst && (!w->tag.len || catalog_has_tag(i, w->tag)) &&
+        if (catalog_instance_status(i) <= w->worst &&
+            (!w->tag.len || catalog_instance_has_tag(i, w->tag)) &&
             (!w->query || prepared_query_matches_instance(w->query, i, w->scratch)))
             return i;
     }
@@ -61,7 +62,7 @@ static size_t address_bytes(const struct catalog_address *a)
 
 /* ---- removing duplicate addresses ---- */
 
-static uint32_t clear_seen(struct zone *z, uint32_t n)
+static uint32_t clear_seen(struct dns_zone *z, uint32_t n)
 {
     uint32_t slots = 16;
     while (slots < SEEN_SLOTS && slots < 2 * n)
@@ -108,12 +109,12 @@ static bool points_to_itself(const struct lookup *l, const struct catalog_instan
     struct catalog_record r;
     if (i->address.host != CATALOG_HOST_NAME || !i->record || l->zone->parsed == ZONE_TAGGED_MAX)
         return false;
-    struct span name = zone_join_labels(l, l->n + l->domain->labels, room);
+    struct span name = dns_zone_join_labels(l, l->n + l->domain->labels, room);
     /* Search the raw record for the name first, which avoids parsing most records. */
     if (!has_string_with_prefix(kv_value(i->record), name))
         return false;
     l->zone->parsed++;
-    catalog_read_instance(i, l->view->arena, &r);
+    catalog_read_instance_record(i, l->view->arena, &r);
     if (r.address.len && r.address.data[r.address.len - 1] == '.')
         r.address.len--;
     bool same = r.address.len == name.len && starts_ignoring_case(r.address, name);
@@ -139,8 +140,8 @@ static struct target find_target(const struct lookup *l, const struct catalog_in
 
 static bool wants_address(const struct lookup *l, const struct catalog_address *a)
 {
-    return (a->host == CATALOG_IPV4 && zone_query_wants_type(l, DNS_A)) ||
-           (a->host == CATALOG_IPV6 && zone_query_wants_type(l, DNS_AAAA));
+    return (a->host == CATALOG_IPV4 && dns_zone_query_wants_type(l, DNS_A)) ||
+           (a->host == CATALOG_IPV6 && dns_zone_query_wants_type(l, DNS_AAAA));
 }
 
 /* Writes an address unless the response has it already. Returns false if it does not fit. */
@@ -160,9 +161,9 @@ static bool put_new_address(struct lookup *l, uint32_t slots, const struct catal
 static bool find_tagged_address(const struct lookup *l, const struct catalog_instance *i,
                                 const struct catalog_address *primary, struct catalog_address *out)
 {
-    return zone_find_tagged_address(l, i, primary, out) ||
-           (i->agent->itself && zone_same_address(primary, &i->agent->address) &&
-            zone_find_tagged_address(l, i->agent->itself, primary, out));
+    return dns_zone_find_tagged_address(l, i, primary, out) ||
+           (i->agent->itself && dns_zone_same_address(primary, &i->agent->address) &&
+            dns_zone_find_tagged_address(l, i->agent->itself, primary, out));
 }
 
 /* Writes A and AAAA records. If no instance has an IP address, sets *other to an instance with a
@@ -201,8 +202,8 @@ static size_t put_srv(struct lookup *l, const struct catalog_instance *i, struct
 {
     uint8_t bytes[TARGET_BYTES];
     struct span target = t.address->host == CATALOG_HOST_NAME
-                             ? zone_read_host_name(l, t.named, bytes)
-                             : zone_build_host_name_for_ip(l, t.address, bytes);
+                             ? dns_zone_read_host_name(l, t.named, bytes)
+                             : dns_zone_build_host_name_for_ip(l, t.address, bytes);
     struct dns_srv srv = { 1, catalog_instance_weight(i), i->port };
     struct dns_answer *a = l->answer;
     if (!target.len)
@@ -231,8 +232,8 @@ static void put_target_addresses(const struct lookup *l, const size_t *targets, 
         further.type = DNS_ANY;
         further.owner = dns_ref_to_name(targets[k], names[k]);
         dns_split_name(names[k], &further.name);
-        if (same == k && zone_find_domain(&further) && further.n)
-            (void)zone_lookup(&further);
+        if (same == k && dns_zone_find_domain(&further) && further.n)
+            (void)dns_zone_lookup(&further);
     }
 }
 
@@ -264,7 +265,7 @@ static void put_srv_records(struct lookup *l, struct walk *w)
         const struct catalog_address *address = l->zone->srv[k].address;
         struct span data = span_of(address->bytes, address_bytes(address));
         uint16_t *place = find_free_slot(l, slots, data);
-        struct span target = zone_build_host_name_for_ip(l, address, bytes);
+        struct span target = dns_zone_build_host_name_for_ip(l, address, bytes);
         if (place)
             *place =
                 (uint16_t)dns_put_record(a, dns_ref_to_name(l->zone->srv[k].target, target),
@@ -282,7 +283,7 @@ static void put_txt_records(struct lookup *l, struct walk *w)
     size_t n = 0;
     for (int looked = 0; looked < ZONE_TEXTS_MAX && (i = walk_next(w)) != NULL; looked++) {
         struct catalog_record r;
-        catalog_read_instance(i, arena, &r);
+        catalog_read_instance_record(i, arena, &r);
         for (size_t k = 0; k < r.n_meta && n < sizeof(told) / sizeof(told[0]); k++) {
             struct span text = ARENA_JOIN(arena, r.meta[k].name, SPAN("="), r.meta[k].value);
             size_t same = 0;
@@ -321,7 +322,7 @@ static bool has_tag(const struct catalog_service *s, struct span tag)
 {
     bool has = false;
     for (uint32_t i = 0; !has && i < s->instances.n; i++)
-        has = catalog_has_tag(s->instances.items[i], tag);
+        has = catalog_instance_has_tag(s->instances.items[i], tag);
     return has;
 }
 
@@ -337,7 +338,7 @@ static void split(const struct lookup *l, size_t n, struct span *name, struct sp
         *tag = span_is(last, "_tcp") ? SPAN_NONE : span_from(last, 1);
         return;
     }
-    *tag = zone_join_labels(l, n - 1, out);
+    *tag = dns_zone_join_labels(l, n - 1, out);
 }
 
 static void put_walked_records(struct lookup *l, struct walk *w)
@@ -347,10 +348,10 @@ static void put_walked_records(struct lookup *l, struct walk *w)
         put_srv_records(l, w);
     } else if (l->type == DNS_TXT) {
         put_txt_records(l, w);
-    } else if (zone_query_wants_type(l, DNS_A) || l->type == DNS_AAAA || l->type == DNS_CNAME) {
+    } else if (dns_zone_query_wants_type(l, DNS_A) || l->type == DNS_AAAA || l->type == DNS_CNAME) {
         put_addresses(l, w, &other);
         if (other)
-            zone_put_cname(l, other);
+            dns_zone_put_cname(l, other);
     }
 }
 
@@ -368,7 +369,7 @@ static bool has_instance(const struct catalog_service *s, struct span tag,
 {
     for (uint32_t k = 0; s && k < s->instances.n; k++) {
         const struct catalog_instance *i = s->instances.items[k];
-        if (catalog_instance_status(i) <= worst && (!tag.len || catalog_has_tag(i, tag)))
+        if (catalog_instance_status(i) <= worst && (!tag.len || catalog_instance_has_tag(i, tag)))
             return true;
     }
     return false;
@@ -400,9 +401,9 @@ static enum dns_code missing_service(const struct lookup *l, size_t n)
     return n == 1 && dns_name_label_at(&l->name, 0).data[0] == '_' ? DNS_OK : DNS_NXDOMAIN;
 }
 
-enum dns_code zone_lookup_service(struct lookup *l, size_t n)
+enum dns_code dns_zone_lookup_service(struct lookup *l, size_t n)
 {
-    const struct zone_settings *settings = &l->view->settings;
+    const struct dns_zone_settings *settings = &l->view->settings;
     enum catalog_status worst = settings->only_passing ? CATALOG_PASSING : CATALOG_WARNING;
     char room[DNS_NAME_MAX];
     struct span name, tag;
@@ -430,7 +431,7 @@ enum dns_code zone_lookup_service(struct lookup *l, size_t n)
 static enum dns_code execute_query(struct lookup *l, const struct prepared_query *q,
                                    struct arena *scratch)
 {
-    const struct zone_view *v = l->view;
+    const struct dns_zone_view *v = l->view;
     struct prepared_result found = prepared_query_choose_region(q, v->catalog, v->regions, scratch);
     struct walk w;
     l->zone->query = true;
@@ -447,10 +448,10 @@ static enum dns_code execute_query(struct lookup *l, const struct prepared_query
     return DNS_OK;
 }
 
-enum dns_code zone_lookup_prepared_query(struct lookup *l, size_t n)
+enum dns_code dns_zone_lookup_prepared_query(struct lookup *l, size_t n)
 {
     char room[DNS_NAME_MAX];
-    struct span name = zone_join_labels(l, n, room), first = dns_name_label_at(&l->name, 0);
+    struct span name = dns_zone_join_labels(l, n, room), first = dns_name_label_at(&l->name, 0);
     /* Use separate arenas, because the view's arena is reset while records are written. */
     struct arena arena, scratch;
     struct prepared_query q;
@@ -458,7 +459,7 @@ enum dns_code zone_lookup_prepared_query(struct lookup *l, size_t n)
     bool here = l->catalog == l->view->catalog;
     bool is_protocol = span_is(name, "_tcp") || span_is(name, "_udp");
     if (n >= 2 && first.data[0] == '_' && dns_name_label_at(&l->name, n - 1).data[0] == '_')
-        name = span_from(zone_join_labels(l, n - 1, room), 1); /* _NAME._PROTOCOL (RFC 2782) */
+        name = span_from(dns_zone_join_labels(l, n - 1, room), 1); /* _NAME._PROTOCOL (RFC 2782) */
     arena_open(&arena, l->zone->alloc);
     arena_open(&scratch, l->zone->alloc);
     if (here && l->view->kv && !is_protocol &&
@@ -467,7 +468,7 @@ enum dns_code zone_lookup_prepared_query(struct lookup *l, size_t n)
     /* This domain may omit the label "service", so read "X.query" as tag X of a service named
      * "query". */
     else if (l->domain->brief)
-        code = is_protocol ? DNS_OK : zone_lookup_service(l, n + 1);
+        code = is_protocol ? DNS_OK : dns_zone_lookup_service(l, n + 1);
     else /* For another region answer SERVFAIL, because its prepared queries are not known here. */
         code = here ? missing_service(l, n) : DNS_SERVFAIL;
     arena_close(&scratch);
@@ -490,7 +491,7 @@ static struct geo_answer locate(struct lookup *l)
     return found;
 }
 
-enum dns_code zone_lookup_geo(struct lookup *l, size_t n)
+enum dns_code dns_zone_lookup_geo(struct lookup *l, size_t n)
 {
     char room[DNS_NAME_MAX];
     struct catalog_region_query wish = { .here = l->view->catalog, .regions = l->view->regions };
@@ -498,7 +499,7 @@ enum dns_code zone_lookup_geo(struct lookup *l, size_t n)
         return DNS_SERVFAIL;
     split(l, n, &wish.service, &wish.tag, room);
     struct geo_answer found = locate(l);
-    struct catalog_choice c = catalog_choose_region(&wish, found.regions, found.n);
+    struct catalog_region_choice c = catalog_choose_region(&wish, found.regions, found.n);
     if (!c.service || (l->view->may && !l->view->may(l->view->context, c.service)))
         return missing_service(l, n);
     bool calm = !wish.regions->unsettled && c.fit == CATALOG_FIT;

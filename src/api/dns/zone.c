@@ -6,7 +6,7 @@
 
 /* ---- domains ---- */
 
-static bool add_domain(struct zone *z, struct span text)
+static bool add_domain(struct dns_zone *z, struct span text)
 {
     struct domain *d = &z->domains[z->n_domains];
     size_t len = 0;
@@ -24,10 +24,10 @@ static bool add_domain(struct zone *z, struct span text)
     return true;
 }
 
-struct zone *zone_open(struct alloc *alloc, const char *domains, const char *datacenter,
-                       uint64_t seed, const char **why)
+struct dns_zone *dns_zone_open(struct alloc *alloc, const char *domains, const char *datacenter,
+                               uint64_t seed, const char **why)
 {
-    struct zone *z = mem_zero(alloc, sizeof(*z));
+    struct dns_zone *z = mem_zero(alloc, sizeof(*z));
     struct span rest = span_text(domains), dc = span_text(datacenter);
     bool good = dc.len > 0 && dc.len <= DNS_LABEL_MAX && !memchr(dc.data, '.', dc.len);
     z->alloc = alloc;
@@ -50,16 +50,16 @@ struct zone *zone_open(struct alloc *alloc, const char *domains, const char *dat
     }
     if (good)
         return z;
-    zone_close(z);
+    dns_zone_close(z);
     return NULL;
 }
 
-void zone_close(struct zone *z)
+void dns_zone_close(struct dns_zone *z)
 {
     mem_free(z->alloc, z, sizeof(*z));
 }
 
-bool zone_find_domain(struct lookup *l)
+bool dns_zone_find_domain(struct lookup *l)
 {
     const struct dns_name *name = &l->name;
     l->domain = NULL;
@@ -76,7 +76,7 @@ bool zone_find_domain(struct lookup *l)
     return l->domain != NULL;
 }
 
-bool zone_query_wants_type(const struct lookup *l, enum dns_type type)
+bool dns_zone_query_wants_type(const struct lookup *l, enum dns_type type)
 {
     return l->type == type || l->type == DNS_ANY;
 }
@@ -88,7 +88,7 @@ static bool label_is(const struct lookup *l, size_t i, const char *text)
     return span_is(dns_name_label_at(&l->name, i), text);
 }
 
-struct span zone_join_labels(const struct lookup *l, size_t n, char out[DNS_NAME_MAX])
+struct span dns_zone_join_labels(const struct lookup *l, size_t n, char out[DNS_NAME_MAX])
 {
     size_t len = 0;
     for (size_t i = 0; i < n; i++) {
@@ -101,9 +101,9 @@ struct span zone_join_labels(const struct lookup *l, size_t n, char out[DNS_NAME
     return span_of(out, len);
 }
 
-bool zone_may_read_host(const struct lookup *l, const struct catalog_agent *a)
+bool dns_zone_may_read_host(const struct lookup *l, const struct catalog_agent *a)
 {
-    const struct zone_view *v = l->view;
+    const struct dns_zone_view *v = l->view;
     if (!v->may || v->may(v->context, NULL))
         return true;
     for (uint32_t i = 0; i < a->instances.n; i++)
@@ -112,22 +112,22 @@ bool zone_may_read_host(const struct lookup *l, const struct catalog_agent *a)
     return false;
 }
 
-bool zone_is_host_visible(const struct lookup *l, const struct catalog_agent *a)
+bool dns_zone_is_host_visible(const struct lookup *l, const struct catalog_agent *a)
 {
-    return a->member || zone_may_read_host(l, a);
+    return a->member || dns_zone_may_read_host(l, a);
 }
 
 static enum dns_code lookup_node(struct lookup *l, size_t n)
 {
     char text[DNS_NAME_MAX];
-    const struct catalog_agent *a =
-        catalog_find_node_ignoring_case(l->catalog, SPAN(CATALOG_NS), zone_join_labels(l, n, text));
+    const struct catalog_agent *a = catalog_find_node_ignoring_case(
+        l->catalog, SPAN(CATALOG_NS), dns_zone_join_labels(l, n, text));
     /* For an unknown node of another region, answer SERVFAIL instead of NXDOMAIN, because the local
      * copy of that region's catalog lacks some nodes. */
     bool remote = l->catalog != l->view->catalog;
-    if (!a || !zone_is_host_visible(l, a) || (remote && !a->itself))
+    if (!a || !dns_zone_is_host_visible(l, a) || (remote && !a->itself))
         return remote ? DNS_SERVFAIL : DNS_NXDOMAIN;
-    zone_put_node_records(l, a);
+    dns_zone_put_node_records(l, a);
     return DNS_OK;
 }
 
@@ -139,7 +139,7 @@ static enum dns_code lookup_address(struct lookup *l, size_t n)
         return DNS_NXDOMAIN;
     a.host = label.len == 8 ? CATALOG_IPV4 : CATALOG_IPV6;
     l->answer->ttl_s = l->view->settings.node_ttl_s;
-    zone_put_address(l, l->owner, &a);
+    dns_zone_put_address(l, l->owner, &a);
     l->answer->ttl_s = 0;
     return DNS_OK;
 }
@@ -147,14 +147,14 @@ static enum dns_code lookup_address(struct lookup *l, size_t n)
 static const struct kind {
     const char *label;
     enum dns_code (*look)(struct lookup *l, size_t n);
-} kinds[] = { { "service", zone_lookup_service },
-              { "query", zone_lookup_prepared_query },
+} kinds[] = { { "service", dns_zone_lookup_service },
+              { "query", dns_zone_lookup_prepared_query },
               { "node", lookup_node },
               { "addr", lookup_address } };
 
 static const struct kind *kind_of(const struct lookup *l, size_t i)
 {
-    static const struct kind geo = { "geo", zone_lookup_geo };
+    static const struct kind geo = { "geo", dns_zone_lookup_geo };
     if (l->view->geo && !l->pinned && label_is(l, i, geo.label))
         return &geo;
     for (size_t k = 0; k < sizeof(kinds) / sizeof(kinds[0]); k++)
@@ -173,7 +173,7 @@ static bool is_srv_name(const struct lookup *l, size_t n)
  * may name a datacenter, and must do so if `needs_datacenter` is set. */
 static enum dns_code below(struct lookup *l, size_t n, bool needs_datacenter)
 {
-    const struct zone_view *v = l->view;
+    const struct dns_zone_view *v = l->view;
     struct span last = dns_name_label_at(&l->name, n - 1);
     const struct catalog_region *other = catalog_find_region(v->regions, last);
     bool alias = span_equal(last, l->zone->datacenter);
@@ -194,23 +194,23 @@ static enum dns_code below(struct lookup *l, size_t n, bool needs_datacenter)
         return kind->look(l, n - 1);
     enum dns_code code = DNS_NXDOMAIN;
     if (l->domain->brief || is_srv_name(l, n))
-        code = zone_lookup_service(l, n);
+        code = dns_zone_lookup_service(l, n);
     bool between = kind || (n == 1 && dns_name_label_at(&l->name, 0).data[0] == '_');
     return code == DNS_NXDOMAIN && between ? DNS_OK : code;
 }
 
 static enum dns_code lookup_apex(struct lookup *l)
 {
-    if (zone_query_wants_type(l, DNS_SOA))
-        zone_put_soa(l);
-    if (zone_query_wants_type(l, DNS_NS))
-        zone_put_ns_records(l, DNS_ANSWERS);
+    if (dns_zone_query_wants_type(l, DNS_SOA))
+        dns_zone_put_soa(l);
+    if (dns_zone_query_wants_type(l, DNS_NS))
+        dns_zone_put_ns_records(l, DNS_ANSWERS);
     else if (l->type == DNS_SOA)
-        zone_put_ns_records(l, DNS_AUTHORITIES);
+        dns_zone_put_ns_records(l, DNS_AUTHORITIES);
     return DNS_OK;
 }
 
-enum dns_code zone_lookup(struct lookup *l)
+enum dns_code dns_zone_lookup(struct lookup *l)
 {
     size_t n = l->n;
     if (!n)
@@ -230,7 +230,7 @@ static enum dns_code look(struct lookup *l, const struct dns_question *q)
     if (q->class != DNS_IN && q->class != DNS_ANY)
         return DNS_REFUSED;
     dns_split_name(q->name, &l->name);
-    bool ours = zone_find_domain(l);
+    bool ours = dns_zone_find_domain(l);
     bool transfer = q->type == DNS_AXFR || q->type == DNS_IXFR;
     if (ours && transfer)
         return DNS_NOTIMP;
@@ -238,19 +238,20 @@ static enum dns_code look(struct lookup *l, const struct dns_question *q)
         return DNS_REFUSED;
     enum dns_code code = DNS_SERVFAIL;
     if (l->view->catalog)
-        code = ours ? zone_lookup(l) : zone_lookup_reverse(l);
+        code = ours ? dns_zone_lookup(l) : dns_zone_lookup_reverse(l);
     /* Forward names outside the served domains to a recursor. Do not forward a PTR query before the
      * catalog is loaded, because its address may be in the catalog. */
     bool foreign = !ours && (l->view->catalog ? code == DNS_REFUSED : q->type != DNS_PTR);
     if (foreign && !transfer && q->class == DNS_IN)
         l->zone->forward =
-            (struct zone_forward){ .name_at = DNS_QUESTION_AT, .name_len = q->name.len };
+            (struct dns_zone_forward){ .name_at = DNS_QUESTION_AT, .name_len = q->name.len };
     return code;
 }
 
 /* Finishes the response. The TC flag is set only over UDP: a TCP client cannot retry for more, and
  * resolvers would discard the response. */
-static size_t finish(struct dns_answer *a, enum dns_code code, bool udp, struct zone_outcome *asked)
+static size_t finish(struct dns_answer *a, enum dns_code code, bool udp,
+                     struct dns_zone_outcome *asked)
 {
     asked->code = code;
     asked->cut = a->cut;
@@ -258,8 +259,9 @@ static size_t finish(struct dns_answer *a, enum dns_code code, bool udp, struct 
     return dns_finish_response(a, code);
 }
 
-size_t zone_answer_query(struct zone *z, const struct zone_view *view, struct span message,
-                         bool udp, uint8_t *room, size_t most, struct zone_outcome *asked)
+size_t dns_zone_answer_query(struct dns_zone *z, const struct dns_zone_view *view,
+                             struct span message, bool udp, uint8_t *room, size_t most,
+                             struct dns_zone_outcome *asked)
 {
     struct dns_question q;
     struct dns_answer a;
@@ -271,7 +273,7 @@ size_t zone_answer_query(struct zone *z, const struct zone_view *view, struct sp
     a.recursion = view->recursion && !view->closed;
     z->scanned = z->parsed = 0;
     z->query = z->failed_over = false;
-    z->forward = asked->forward = (struct zone_forward){ 0 };
+    z->forward = asked->forward = (struct dns_zone_forward){ 0 };
     if (code == DNS_OK) {
         l.zone = z;
         l.view = view;
@@ -283,21 +285,21 @@ size_t zone_answer_query(struct zone *z, const struct zone_view *view, struct sp
         code = look(&l, &q);
         a.authoritative = code == DNS_OK || code == DNS_NXDOMAIN;
         if (a.authoritative && !a.counts[DNS_ANSWERS] && !a.cut && l.domain)
-            zone_put_soa(&l);
+            dns_zone_put_soa(&l);
     }
     asked->query = z->query;
     asked->failed_over = z->failed_over;
     if (z->forward.name_len && a.recursion && q.recursive)
-        asked->forward = (struct zone_forward){ z->forward.name_at, z->forward.name_len, a.len,
-                                                a.counts[DNS_ANSWERS], a.scope };
+        asked->forward = (struct dns_zone_forward){ z->forward.name_at, z->forward.name_len, a.len,
+                                                    a.counts[DNS_ANSWERS], a.scope };
     return finish(&a, code, udp, asked);
 }
 
-size_t zone_merge_recursor_reply(const struct zone_settings *settings, struct span message,
-                                 struct span reply, bool udp, uint8_t *room, size_t most,
-                                 struct zone_outcome *asked)
+size_t dns_zone_merge_recursor_reply(const struct dns_zone_settings *settings, struct span message,
+                                     struct span reply, bool udp, uint8_t *room, size_t most,
+                                     struct dns_zone_outcome *asked)
 {
-    const struct zone_forward *f = &asked->forward;
+    const struct dns_zone_forward *f = &asked->forward;
     struct dns_question q;
     struct dns_answer a;
     CHECK(dns_parse_query(message, &q) && f->name_len);
@@ -313,6 +315,6 @@ size_t zone_merge_recursor_reply(const struct zone_settings *settings, struct sp
     a.len = f->len;
     a.counts[DNS_ANSWERS] = f->cnames;
     a.scope = f->scope;
-    dns_copy_addresses(&a, reply, f->name_at, settings->answer_limit);
+    dns_copy_addresses_from_recursor_reply(&a, reply, f->name_at, settings->answer_limit);
     return finish(&a, DNS_OK, udp, asked);
 }

@@ -20,7 +20,7 @@ static void put(struct kv *kv, struct catalog *c, const char *key, const char *v
     catalog_apply_kv_changes(c, kv, changes, n);
 }
 
-static struct zone *open_fixture(struct alloc *heap, struct zone_view *view)
+static struct dns_zone *open_fixture(struct alloc *heap, struct dns_zone_view *view)
 {
     static const struct catalog_member members[] = { { SPAN("one"), SPAN("10.0.0.1"), 2380 } };
     const char *why;
@@ -34,17 +34,17 @@ static struct zone *open_fixture(struct alloc *heap, struct zone_view *view)
     put(kv, c, "confman/service/default/named/10.0.0.5/c",
         "{\"name\":\"named\",\"port\":80,\"address\":\"web.service.consul\"}");
     catalog_set_members(c, members, 1);
-    *view = (struct zone_view){ .catalog = c, .revision = 9 };
-    return zone_open(heap, "consul,svc", "dc1", 1, &why);
+    *view = (struct dns_zone_view){ .catalog = c, .revision = 9 };
+    return dns_zone_open(heap, "consul,svc", "dc1", 1, &why);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     static struct alloc heap;
-    static struct zone_view view;
-    static struct zone *zone;
+    static struct dns_zone_view view;
+    static struct dns_zone *zone;
     struct arena arena;
-    struct zone_outcome asked;
+    struct dns_zone_outcome asked;
     if (!zone) {
         alloc_heap(&heap);
         zone = open_fixture(&heap, &view);
@@ -53,7 +53,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     view.arena = &arena;
     for (int udp = 0; udp < 2; udp++) {
         size_t most = udp ? 4096 : DNS_TCP_BYTES;
-        size_t len = zone_answer_query(zone, &view, span_of(data, size), udp, room, most, &asked);
+        size_t len =
+            dns_zone_answer_query(zone, &view, span_of(data, size), udp, room, most, &asked);
         CHECK(len <= most);
         if (len)
             dns_format_response(&text, span_of(room, len));

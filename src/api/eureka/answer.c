@@ -265,7 +265,7 @@ static void add_owners(struct response_writer *t, const struct catalog_instance 
 static void find_owners(struct response_writer *t)
 {
     const struct catalog_service *s;
-    struct catalog_walk walk;
+    struct catalog_iterator walk;
     struct arena scratch;
     t->owners_found = true;
     arena_open(&scratch, t->arena->alloc);
@@ -336,7 +336,7 @@ static bool read_info(struct response_writer *t, const struct catalog_instance *
     const struct eureka_call *c = t->call;
     bool by_vip = c->op == EUREKA_VIP || c->op == EUREKA_SVIP;
     struct span *plain = &out->texts[EUREKA_VIP_NAME], *secure = &out->texts[EUREKA_SVIP_NAME];
-    if (by_vip && !eureka_may_have_vip(i, c->id))
+    if (by_vip && !eureka_instance_might_have_vip(i, c->id))
         return false;
     eureka_info_from_instance(i, &t->scratch, out);
     *plain = without_foreign_vips(t, i, *plain);
@@ -508,7 +508,7 @@ static void write_hashcode(struct response_writer *t)
 static void write_apps(struct response_writer *t)
 {
     const struct catalog_service *s;
-    struct catalog_walk walk;
+    struct catalog_iterator walk;
     object(t, "applications");
     list(t, "application");
     if (t->call->op == EUREKA_DELTA)
@@ -544,7 +544,7 @@ static const struct catalog_instance *find_anywhere(const struct response_writer
     const struct catalog_service *s;
     const struct catalog_instance *i = NULL;
     struct catalog_record r;
-    struct catalog_walk walk;
+    struct catalog_iterator walk;
     catalog_iterate_services(t->view->catalog, SPAN(CATALOG_NS), &walk);
     while (!i && (s = catalog_next_service(&walk)) != NULL)
         if (may_read(t, s))
@@ -572,7 +572,7 @@ static bool write_single_instance(struct response_writer *t)
     return true;
 }
 
-bool eureka_write_read_response(const struct eureka_call *c, const struct eureka_view *view,
+bool eureka_build_read_response(const struct eureka_call *c, const struct eureka_view *view,
                                 struct arena *arena, struct buf *body)
 {
     struct response_writer t = { .call = c, .view = view, .arena = arena, .b = body };

@@ -126,8 +126,8 @@ bool eureka_get_effective_status(const struct catalog_instance *i, struct arena 
 /* Returns false if the client's lastDirtyTimestamp shows that it has a newer registration than the
  * stored record r. Sets *check to the ID of the heartbeat check, allocated in the arena, or to an
  * empty span. */
-bool eureka_record_is_current(const struct catalog_record *r, int64_t dirty_ms, struct arena *arena,
-                              struct span *check);
+bool eureka_stored_registration_is_up_to_date(const struct catalog_record *r, int64_t dirty_ms,
+                                              struct arena *arena, struct span *check);
 /* Sets *out to the instance's record with the request's metadata merged in. Returns an error
  * message, or NULL. */
 const char *eureka_merge_metadata(const struct catalog_instance *i, const struct eureka_call *c,
@@ -165,7 +165,7 @@ bool eureka_next_vip(struct span *list, struct span *vip);
 bool eureka_vip_list_contains(struct span list, struct span vip);
 /* Searches the instance's unparsed record for the VIP address. False means that the instance does
  * not have the address; true means that it may. This avoids parsing most records. */
-bool eureka_may_have_vip(const struct catalog_instance *i, struct span vip);
+bool eureka_instance_might_have_vip(const struct catalog_instance *i, struct span vip);
 /* True if the instance (or, for the second function, any instance of the service) lists this
  * address as a plain or secure VIP address. Letter case is ignored. */
 bool eureka_instance_has_vip(const struct catalog_instance *i, struct span vip,
@@ -174,7 +174,7 @@ bool eureka_service_has_vip(const struct catalog_service *s, struct span vip, st
 
 /* Writes the response to a read. Returns false if the requested application or instance does not
  * exist. */
-bool eureka_write_read_response(const struct eureka_call *c, const struct eureka_view *view,
+bool eureka_build_read_response(const struct eureka_call *c, const struct eureka_view *view,
                                 struct arena *arena, struct buf *body);
 /* Appends a cache key. Requests with equal keys get the same response from the same state. */
 void eureka_append_cache_key(const struct eureka_call *c, struct buf *out);

@@ -16,17 +16,17 @@ struct fixture {
 
 static bool add(struct fixture *w, struct span id, const struct catalog_record *r)
 {
-    struct catalog_scope x = { .catalog = w->c,
-                               .kv = w->kv,
-                               .ns = SPAN(CATALOG_NS),
-                               .agent = SPAN("10.0.0.5"),
-                               .now_ms = 1,
-                               .arena = &w->arena };
+    struct catalog_write_context x = { .catalog = w->c,
+                                       .kv = w->kv,
+                                       .ns = SPAN(CATALOG_NS),
+                                       .agent = SPAN("10.0.0.5"),
+                                       .now_ms = 1,
+                                       .arena = &w->arena };
     const struct kv_change *changes;
     struct kv_txn_result result;
     struct txn plan;
     size_t n;
-    if (catalog_register_overwrite(&x, id, r, &plan) != ERR_OK)
+    if (catalog_build_overwrite_instance_txn(&x, id, r, &plan) != ERR_OK)
         return false; /* too large, or not UTF-8 */
     struct kv_txn txn = { .compares = plan.compares,
                           .n_compares = plan.n_compares,
@@ -51,7 +51,7 @@ static void check_response(struct fixture *w, struct eureka_call *c, enum eureka
     buf_open(&other, &w->heap);
     c->op = op;
     c->json = json;
-    CHECK(eureka_write_read_response(c, &view, &w->arena, &body));
+    CHECK(eureka_build_read_response(c, &view, &w->arena, &body));
     if (json)
         CHECK(jdoc_read(buf_all(&body), &w->arena, &doc, &fault) == ERR_OK);
     else

@@ -301,7 +301,7 @@ static enum eureka_status overridden(const struct catalog_instance *i,
 {
     enum eureka_status s = EUREKA_OUT_OF_SERVICE;
     struct span reason;
-    if (catalog_in_maintenance(i, arena, &reason)) {
+    if (catalog_instance_is_in_maintenance(i, arena, &reason)) {
         (void)eureka_parse_status(reason, &s);
         return s;
     }
@@ -340,7 +340,7 @@ static enum eureka_status status_of(const struct catalog_instance *i,
     (void)eureka_parse_status(find_pair(r->more, r->n_more, "status"), &own);
     if (own != EUREKA_UP && own != EUREKA_OUT_OF_SERVICE && has_status_check(r))
         return own;
-    if (catalog_in_maintenance(i, arena, &reason))
+    if (catalog_instance_is_in_maintenance(i, arena, &reason))
         return over;
     if (now == CATALOG_MAINTENANCE) /* the host is in maintenance */
         return EUREKA_OUT_OF_SERVICE;
@@ -358,7 +358,7 @@ bool eureka_get_effective_status(const struct catalog_instance *i, struct arena 
         return false;
     if (catalog_instance_status(i) <= CATALOG_WARNING)
         return true; /* a healthy instance is UP, so its record need not be parsed */
-    catalog_read_instance(i, arena, &r);
+    catalog_read_instance_record(i, arena, &r);
     *out = status_of(i, &r, arena);
     return true;
 }
@@ -398,13 +398,13 @@ enum eureka_status eureka_reported_status(const struct catalog_instance *i, stru
 {
     enum eureka_status s = EUREKA_UP;
     struct catalog_record r;
-    catalog_read_instance(i, arena, &r);
+    catalog_read_instance_record(i, arena, &r);
     (void)eureka_parse_status(find_pair(r.more, r.n_more, "status"), &s);
     return s;
 }
 
-bool eureka_record_is_current(const struct catalog_record *r, int64_t dirty_ms, struct arena *arena,
-                              struct span *check)
+bool eureka_stored_registration_is_up_to_date(const struct catalog_record *r, int64_t dirty_ms,
+                                              struct arena *arena, struct span *check)
 {
     *check = SPAN_NONE;
     for (size_t k = 0; k < r->n_checks && !check->len; k++)
@@ -444,7 +444,7 @@ static bool has_name(const struct catalog_instance *i, struct span id, struct ar
 {
     if (!i->record)
         return false;
-    catalog_read_instance(i, arena, r);
+    catalog_read_instance_record(i, arena, r);
     return span_equal(name_of(r, i->agent->text, catalog_instance_id(i), arena), id);
 }
 

@@ -29,7 +29,7 @@ static bool json_may_escape(struct span vip)
     return false;
 }
 
-bool eureka_may_have_vip(const struct catalog_instance *i, struct span vip)
+bool eureka_instance_might_have_vip(const struct catalog_instance *i, struct span vip)
 {
     struct span record = kv_value(i->record);
     return !vip.len || json_may_escape(vip) ||

@@ -16,7 +16,7 @@ void http_answer_set_body(struct http_answer *a, int status, const char *type, s
     buf_close(b);
 }
 
-struct jsonw *http_json_begin(struct arena *arena)
+struct jsonw *http_begin_json_response(struct arena *arena)
 {
     struct jsonw *w = ARENA_NEW(arena, struct jsonw);
     struct buf *body = ARENA_NEW(arena, struct buf);
@@ -26,20 +26,21 @@ struct jsonw *http_json_begin(struct arena *arena)
     return w;
 }
 
-void http_json_end(struct jsonw *w, int status, struct arena *arena, struct http_answer *out)
+void http_finish_json_response(struct jsonw *w, int status, struct arena *arena,
+                               struct http_answer *out)
 {
     jsonw_object_end(w);
     http_answer_set_body(out, status, "application/json", w->out, arena);
 }
 
-void http_answer_set_deferred(struct http_answer *a, int status, const char *type,
-                              const struct deferred *body)
+void http_answer_set_deferred_body(struct http_answer *a, int status, const char *type,
+                                   const struct deferred *body)
 {
     *a = (struct http_answer){ .status = status, .deferred = body };
     http_answer_add_header(a, "content-type", span_text(type));
 }
 
-void http_put_error_detail(struct jsonw *w, enum err e, const char *detail)
+void http_write_error_detail_field(struct jsonw *w, enum err e, const char *detail)
 {
     struct buf text;
     buf_open(&text, w->out->alloc);
@@ -66,15 +67,15 @@ static void begin_problem(struct jsonw *w, struct buf *b, enum err e, struct are
     buf_close(&urn);
 }
 
-void http_build_error_begin(struct jsonw *w, struct buf *b, enum err e, const char *detail,
-                            struct arena *arena)
+void http_begin_error_response(struct jsonw *w, struct buf *b, enum err e, const char *detail,
+                               struct arena *arena)
 {
     begin_problem(w, b, e, arena);
-    http_put_error_detail(w, e, detail);
+    http_write_error_detail_field(w, e, detail);
 }
 
-void http_build_error_end(struct jsonw *w, struct buf *b, enum err e, const char *detail,
-                          struct arena *arena, struct http_answer *out)
+void http_finish_error_response(struct jsonw *w, struct buf *b, enum err e, const char *detail,
+                                struct arena *arena, struct http_answer *out)
 {
     jsonw_object_end(w);
     http_answer_set_body(out, err_http(e), "application/problem+json", b, arena);
@@ -89,8 +90,8 @@ void http_build_error(enum err e, const char *detail, struct arena *arena, struc
 {
     struct buf b;
     struct jsonw w;
-    http_build_error_begin(&w, &b, e, detail, arena);
-    http_build_error_end(&w, &b, e, detail, arena, out);
+    http_begin_error_response(&w, &b, e, detail, arena);
+    http_finish_error_response(&w, &b, e, detail, arena, out);
 }
 
 void http_build_eureka_error(enum err e, const char *detail, struct arena *arena,
@@ -100,15 +101,15 @@ void http_build_eureka_error(enum err e, const char *detail, struct arena *arena
     struct jsonw w;
     begin_problem(&w, &b, e, arena);
     jsonw_put_string(&w, "detail", detail ? detail : err_text(e));
-    http_build_error_end(&w, &b, e, detail, arena, out);
+    http_finish_error_response(&w, &b, e, detail, arena, out);
 }
 
-void http_error_with_version(enum err e, const char *detail, int64_t version, struct arena *arena,
-                             struct http_answer *out)
+void http_build_error_with_resource_version(enum err e, const char *detail, int64_t version,
+                                            struct arena *arena, struct http_answer *out)
 {
     struct buf b;
     struct jsonw w;
-    http_build_error_begin(&w, &b, e, detail, arena);
+    http_begin_error_response(&w, &b, e, detail, arena);
     jsonw_put_number(&w, "version", version);
-    http_build_error_end(&w, &b, e, detail, arena, out);
+    http_finish_error_response(&w, &b, e, detail, arena, out);
 }

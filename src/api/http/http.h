@@ -32,12 +32,13 @@ void http_answer_add_header(struct http_answer *a, const char *name, struct span
 /* Builds a response with a copy of b as its body, and closes b. */
 void http_answer_set_body(struct http_answer *a, int status, const char *type, struct buf *b,
                           struct arena *arena);
-/* Starts a body that is one JSON object. The caller writes its fields; http_json_end then closes
- * the object, builds the response and releases the writer's buffer. */
-struct jsonw *http_json_begin(struct arena *arena);
-void http_json_end(struct jsonw *w, int status, struct arena *arena, struct http_answer *out);
-void http_answer_set_deferred(struct http_answer *a, int status, const char *type,
-                              const struct deferred *body);
+/* Starts a body that is one JSON object. The caller writes its fields; http_finish_json_response
+ * then closes the object, builds the response and releases the writer's buffer. */
+struct jsonw *http_begin_json_response(struct arena *arena);
+void http_finish_json_response(struct jsonw *w, int status, struct arena *arena,
+                               struct http_answer *out);
+void http_answer_set_deferred_body(struct http_answer *a, int status, const char *type,
+                                   const struct deferred *body);
 
 /* ---- error responses ---- */
 
@@ -49,15 +50,15 @@ void http_build_error(enum err e, const char *detail, struct arena *arena, struc
 void http_build_eureka_error(enum err e, const char *detail, struct arena *arena,
                              struct http_answer *out);
 /* Writes the field "detail" of a REST error. It uses confman's own wording, never etcd's. */
-void http_put_error_detail(struct jsonw *w, enum err e, const char *detail);
+void http_write_error_detail_field(struct jsonw *w, enum err e, const char *detail);
 /* Builds an error response that also contains the resource's current version. */
-void http_error_with_version(enum err e, const char *detail, int64_t version, struct arena *arena,
-                             struct http_answer *out);
+void http_build_error_with_resource_version(enum err e, const char *detail, int64_t version,
+                                            struct arena *arena, struct http_answer *out);
 /* Build an error response in two calls, between which the caller can write extra JSON fields. */
-void http_build_error_begin(struct jsonw *w, struct buf *b, enum err e, const char *detail,
-                            struct arena *arena);
-void http_build_error_end(struct jsonw *w, struct buf *b, enum err e, const char *detail,
-                          struct arena *arena, struct http_answer *out);
+void http_begin_error_response(struct jsonw *w, struct buf *b, enum err e, const char *detail,
+                               struct arena *arena);
+void http_finish_error_response(struct jsonw *w, struct buf *b, enum err e, const char *detail,
+                                struct arena *arena, struct http_answer *out);
 
 /* ---- requests ---- */
 

@@ -71,7 +71,7 @@ TEST(http_problems)
     struct http_answer a;
     alloc_heap(&alloc);
     arena_open(&arena, &alloc);
-    http_error_with_version(ERR_PRECONDITION, "why", 7, &arena, &a);
+    http_build_error_with_resource_version(ERR_PRECONDITION, "why", 7, &arena, &a);
     EXPECT(a.status == 412 && span_is(a.headers[0].value, "application/problem+json"));
     EXPECT(ends_with(a.body, "\"detail\":\"why\",\"version\":7}"));
     http_build_error(ERR_METHOD_NOT_ALLOWED, "GET, HEAD", &arena, &a);

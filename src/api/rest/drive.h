@@ -159,7 +159,8 @@ static inline void drive_watch(struct drive *d)
         return;
     watch_catch_up(d->hub, d->m.kv, w, &d->arena, &batch, &compacted);
     if (compacted)
-        drive_event(rest_watch_encode_compacted(kv_compact_revision(d->m.kv), REST_SSE, &d->arena));
+        drive_event(
+            rest_watch_encode_compacted_event(kv_compact_revision(d->m.kv), REST_SSE, &d->arena));
     else if (batch.n)
         drive_batch(d, &batch);
 }

@@ -33,7 +33,7 @@ bool rest_list_caller_may_read_name(const struct rest_call *call, const struct k
         buf_u8(&key, '/');
         buf_span(&key, name);
         exists = kv_get_from_retained_history(kv, buf_all(&key), call->revision, &v) != ERR_OK ||
-                 rollout_select_version(view, buf_all(&key), v);
+                 rollout_select_key_version_for_client(view, buf_all(&key), v);
         /* Check the permission in the environment that has the flag. A flag that a rollout is still
          * creating may be in no environment, so fall back to the permission in the requested one (i
          * == 0). */

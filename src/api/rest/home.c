@@ -28,7 +28,7 @@ bool rest_needs_home_region(const struct rest_call *c)
     return c->flag || c->rollout;
 }
 
-bool rest_accesses_plain_keys(const struct rest_call *c)
+bool rest_is_raw_kv_request(const struct rest_call *c)
 {
     return c->route == ROUTE_KEY || c->route == ROUTE_KEYS;
 }

@@ -239,7 +239,7 @@ const struct http_answer *rest_convert_to_paged_response(const struct rest_call 
                          arena, out);
         return out;
     }
-    struct jsonw *w = http_json_begin(arena);
+    struct jsonw *w = http_begin_json_response(arena);
     struct span token = write_items(w, call->page, array, arena);
     for (struct span rest = inside(a->body, '{'); rest.len;) {
         struct span name = inside(take_value(&rest), '"'), value = take_value(&rest);

@@ -93,7 +93,7 @@ struct rest_call {
     size_t answer_bytes_max; /* A body is refused as soon as it grows beyond this size. */
     bool resolves_all;       /* A list fails if one of its configs cannot be resolved (gRPC). */
     struct config_write_options consent;
-    struct config_faults faults; /* of the body: detail tells the first */
+    struct config_errors faults; /* of the body: detail tells the first */
     struct request asked;        /* rest_check: request, before it was guarded */
     struct kv_txn guards;        /* the compares that were added */
     unsigned tries;
@@ -118,7 +118,7 @@ struct rest_call {
     int64_t staleness_ms;
     int64_t revision;   /* to read at; 0: newest */
     struct span after;  /* of a list: the page before ended so */
-    struct span why;    /* a config is changed: see change_log_for_version */
+    struct span why;    /* a config is changed: see change_log_get_for_key_version */
     struct span parent; /* PUT of an environment */
     int64_t limit;
     bool head;                                 /* HEAD: no body */

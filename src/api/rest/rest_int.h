@@ -110,7 +110,7 @@ const struct kv_range_result *configs_from_list_reply(const struct rest_call *ca
 /* The body of a PUT: the bytes to store, their type, and why. ERR_BODY_NOT_JSON, ERR_BAD_REQUEST;
  * then faults has all that is wrong. */
 enum err value_read(struct span body, struct arena *arena, struct span *value, uint8_t *type,
-                    struct span *why, struct config_faults *faults, const char **detail) MUST_CHECK;
+                    struct span *why, struct config_errors *faults, const char **detail) MUST_CHECK;
 
 /* ---- trial.c: POST of a schema: {"schema", "value", "type"}, judged and forgotten ---- */
 
@@ -135,10 +135,10 @@ void schema_report_write(const struct rest_call *call, const struct kv *kv, stru
                          struct arena *arena, struct jsonw *w);
 
 /* One of a body's member; the first is also told in *detail. ERR_BAD_REQUEST. */
-enum err member_fault(struct config_faults *faults, const char *member, const char *why,
+enum err member_fault(struct config_errors *faults, const char *member, const char *why,
                       struct arena *arena, const char **detail);
 /* problem+json that tells all of them. */
-void faults_answer(enum err e, const char *detail, const struct config_faults *faults,
+void faults_answer(enum err e, const char *detail, const struct config_errors *faults,
                    struct arena *arena, struct http_answer *out);
 
 /* What OFREP's providers look for in a refusal; false: that is not what it is. */
@@ -153,10 +153,10 @@ int64_t rest_key_version(const struct rest_call *c, const struct kv_version *v);
 /* An ETag; from: the environment that it is inherited from, or none. */
 struct span version_tag(int64_t version, struct span from, struct arena *arena);
 /* The same of what a view has served: "3/212" for the new value of a rollout. */
-struct span served_tag(struct rollout_mark mark, struct span from, struct arena *arena);
+struct span served_tag(struct rollout_version_info mark, struct span from, struct arena *arena);
 #define STAGED_TAG "if-match has the ETag of a rollout's new value; read it with stable=true"
 /* The members version, rollout and staged. */
-void rest_write_rollout_fields(struct jsonw *w, struct rollout_mark mark);
+void rest_write_rollout_fields(struct jsonw *w, struct rollout_version_info mark);
 /* That something is deleted now. */
 void deletion_answer(struct span key, int64_t revision, struct arena *arena,
                      struct http_answer *out);

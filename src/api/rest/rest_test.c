@@ -709,11 +709,11 @@ TEST(rest_watch_other_texts)
         struct span (*text)(int64_t revision, enum rest_watch_form form, struct arena *arena);
         const char *sse, *websocket;
     } table[] = {
-        { rest_watch_encode_ready, "id: 5\nevent: ready\ndata: {\"revision\":5}\n\n",
+        { rest_watch_encode_ready_event, "id: 5\nevent: ready\ndata: {\"revision\":5}\n\n",
           "{\"type\":\"ready\",\"revision\":5}" },
-        { rest_watch_encode_progress, "id: 5\nevent: progress\ndata: {\"revision\":5}\n\n",
+        { rest_watch_encode_progress_event, "id: 5\nevent: progress\ndata: {\"revision\":5}\n\n",
           "{\"type\":\"progress\",\"revision\":5}" },
-        { rest_watch_encode_compacted, "id: 5\nevent: compacted\ndata: {\"revision\":5}\n\n",
+        { rest_watch_encode_compacted_event, "id: 5\nevent: compacted\ndata: {\"revision\":5}\n\n",
           "{\"type\":\"compacted\",\"revision\":5}" },
     };
     struct drive d;

@@ -49,10 +49,11 @@ bool watch_parse_resume_token(struct span text, struct span *region, int64_t *re
 static struct region_vector merged(const struct region_vector *a, const struct region_vector *b,
                                    struct arena *arena)
 {
-    struct region_vector out = { .items = ARENA_ARRAY(arena, struct region_dot, a->n + b->n) };
+    struct region_vector out = { .items =
+                                     ARENA_ARRAY(arena, struct region_record_id, a->n + b->n) };
     for (size_t i = 0, k = 0; i < a->n || k < b->n;) {
         bool first = k == b->n || (i < a->n && a->items[i].origin <= b->items[k].origin);
-        struct region_dot dot = first ? a->items[i++] : b->items[k++];
+        struct region_record_id dot = first ? a->items[i++] : b->items[k++];
         if (!out.n || out.items[out.n - 1].origin != dot.origin)
             out.items[out.n++] = dot;
         else if (out.items[out.n - 1].number < dot.number)
@@ -88,7 +89,7 @@ static bool token_read(struct span text, struct arena *arena, struct session_tok
     buf_open(&b, arena->alloc);
     bool good = base64_decode(text, true, &b);
     struct span bytes = arena_take(arena, &b);
-    struct take f = { .rest = bytes };
+    struct decoder f = { .rest = bytes };
     good = good && decoder_read_byte(&f, TOKEN_VERSION) == TOKEN_VERSION;
     out->region = decoder_read_bytes(&f, REGION_NAME_MAX);
     out->revision = decoder_read_varint(&f);

@@ -26,7 +26,7 @@ bool xds_parse_cluster_name(struct span text, struct xds_target *out)
 /* Returns the name of an xDS cluster. gRPC cannot mix TLS and plaintext endpoints in one cluster,
  * so it gets a separate cluster with the suffix "@tls" for mutual TLS. */
 struct span xds_format_cluster_name(struct xds_builder *m, const struct xds_service *v,
-                                    const struct mesh_share *share)
+                                    const struct mesh_weighted_target *share)
 {
     struct span subset = WHEN(share->subset >= 0, v->traffic.subsets[share->subset].name);
     bool tls =
@@ -57,7 +57,7 @@ void xds_list_cluster_names(struct xds_builder *m, struct xds_list *out)
     }
 }
 
-struct span xds_encode_plaintext_metadata(struct arena *a)
+struct span xds_encode_non_mtls_endpoint_metadata(struct arena *a)
 {
     return MSG(fields, 1, TEXT(key, 1, "plain"), MSG(value, 2, INT(bool_value, 4, true)));
 }
@@ -137,8 +137,9 @@ static struct span envoy_settings(struct xds_builder *m, const struct mesh_traff
     return ALL(
         DURATION(connect_timeout, 4, CONNECT_MS), http_options(a, t->protocol, false),
         MSG(common_lb_config, 27, EMPTY(healthy_panic_threshold, 1), EMPTY(update_merge_window, 4)),
-        WHEN(m->client->identity, MSG(transport_socket_matches, 43, TEXT(name, 1, "plain"),
-                                      MSG(match, 2, xds_encode_plaintext_metadata(a)), raw)));
+        WHEN(m->client->identity,
+             MSG(transport_socket_matches, 43, TEXT(name, 1, "plain"),
+                 MSG(match, 2, xds_encode_non_mtls_endpoint_metadata(a)), raw)));
 }
 
 struct span xds_build_cluster(struct xds_builder *m, struct span name)

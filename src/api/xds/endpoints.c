@@ -115,7 +115,7 @@ static struct span endpoint(struct arena *a, const struct selection *c,
     if (c->ports == EITHER_PORT && !i->mesh_port)
         mark = MSG(metadata, 3,
                    MSG(filter_metadata, 1, TEXT(key, 1, "envoy.transport_socket_match"),
-                       MSG(value, 2, xds_encode_plaintext_metadata(a))));
+                       MSG(value, 2, xds_encode_non_mtls_endpoint_metadata(a))));
     return MSG(lb_endpoints, 2, MSG(endpoint, 1, MSG(address, 1, socket)),
                INT(health_status, 2, i->healthy), mark,
                WRAPPED(load_balancing_weight, 4, weight_of(c, i)));

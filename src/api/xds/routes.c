@@ -4,7 +4,7 @@
 
 enum { HOST_PICKS = 5 }; /* attempts to pick a different instance for a retry */
 
-static bool gets_calls(const struct xds_service *v, const struct mesh_share *s)
+static bool gets_calls(const struct xds_service *v, const struct mesh_weighted_target *s)
 {
     return s->percent && (s->subset < 0 || (v->live >> s->subset & 1));
 }
@@ -17,7 +17,8 @@ struct span xds_encode_weighted_clusters(struct xds_builder *m, const struct xds
     uint32_t total = 0;
     for (size_t i = 0; i < route->n_shares; i++)
         total += gets_calls(v, &route->shares[i]) ? route->shares[i].percent : 0;
-    for (const struct mesh_share *s = route->shares; s < route->shares + route->n_shares; s++)
+    for (const struct mesh_weighted_target *s = route->shares; s < route->shares + route->n_shares;
+         s++)
         if (total ? gets_calls(v, s) : s->percent > 0)
             xds_list_append(a, &clusters,
                             MSG(clusters, 1, BYTES(name, 1, xds_format_cluster_name(m, v, s)),
@@ -85,7 +86,8 @@ static struct span action(struct xds_builder *m, const struct xds_service *v,
         xds_list_append(
             a, &more,
             MSG(max_stream_duration, 36, DURATION(max_stream_duration, 1, route->timeout_ms)));
-    for (const struct mesh_share *s = route->mirrors; s < route->mirrors + route->n_mirrors; s++)
+    for (const struct mesh_weighted_target *s = route->mirrors;
+         s < route->mirrors + route->n_mirrors; s++)
         if (!m->client->grpc && gets_calls(v, s))
             xds_list_append(a, &more,
                             MSG(request_mirror_policies, 30,
@@ -122,7 +124,7 @@ static struct span domain(struct arena *a, struct tree *taken, struct span host)
 {
     if (tree_find(taken, &host))
         return SPAN_NONE;
-    struct xds_named *n = ARENA_NEW(a, struct xds_named);
+    struct xds_tree_node *n = ARENA_NEW(a, struct xds_tree_node);
     n->name = host;
     tree_insert(taken, &host, &n->node);
     return BYTES(domains, 2, host);

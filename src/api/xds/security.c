@@ -126,7 +126,7 @@ static struct span policies(struct xds_builder *m, const struct mesh_rules *rule
 }
 
 /* Loads the rules of the client's own service. Returns false if the client may not read them. */
-static bool load_rules(struct xds_builder *m, struct mesh_callers *out,
+static bool load_rules(struct xds_builder *m, struct mesh_caller_rules *out,
                        struct xds_source sources[MESH_LISTS])
 {
     xds_lookup_service(m, m->client->name, false);
@@ -138,7 +138,7 @@ static bool load_rules(struct xds_builder *m, struct mesh_callers *out,
 
 bool xds_rbac_has_http_path_rules(struct xds_builder *m)
 {
-    struct mesh_callers callers;
+    struct mesh_caller_rules callers;
     struct xds_source sources[MESH_LISTS];
     if (!load_rules(m, &callers, sources))
         return false;
@@ -153,7 +153,7 @@ struct span xds_encode_rbac(struct xds_builder *m, bool tcp)
     struct arena *a = m->arena;
     struct mesh_name anybody = { SPAN("*"), SPAN("*") };
     struct mesh_rule open = { .from = &anybody, .n_from = 1 };
-    struct mesh_callers callers;
+    struct mesh_caller_rules callers;
     struct xds_source sources[MESH_LISTS];
     if (!load_rules(m, &callers, sources))
         return EMPTY(rules, 1); /* an empty set of RBAC rules denies all callers */

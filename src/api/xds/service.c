@@ -8,14 +8,14 @@
 
 static int compare_name(const void *key, const struct tree_node *node)
 {
-    return span_compare(*(const struct span *)key, ((const struct xds_named *)node)->name);
+    return span_compare(*(const struct span *)key, ((const struct xds_tree_node *)node)->name);
 }
 
 const struct tree_type xds_by_name = { .compare = compare_name };
 
 void *xds_tree_insert_by_name(struct tree *t, struct span name, size_t size, struct alloc *alloc)
 {
-    struct xds_named *n = mem_zero(alloc, size + name.len);
+    struct xds_tree_node *n = mem_zero(alloc, size + name.len);
     if (name.len)
         memcpy((char *)n + size, name.data, name.len);
     n->name = span_of((char *)n + size, name.len);
@@ -23,7 +23,8 @@ void *xds_tree_insert_by_name(struct tree *t, struct span name, size_t size, str
     return n;
 }
 
-void xds_tree_remove_and_free(struct tree *t, struct xds_named *n, size_t size, struct alloc *alloc)
+void xds_tree_remove_and_free(struct tree *t, struct xds_tree_node *n, size_t size,
+                              struct alloc *alloc)
 {
     tree_remove(t, &n->name);
     mem_free(alloc, n, size + n->name.len);
@@ -72,7 +73,7 @@ void xds_invalidate_all(struct xds *x)
     xds_invalidate_permissions(x);
 }
 
-void xds_invalidate_hosts(struct xds *x)
+void xds_invalidate_resolved_host_names(struct xds *x)
 {
     struct tree_path path;
     tree_path_open(&x->services, &path);
@@ -139,7 +140,7 @@ static void read_record(const struct catalog_instance *i, const struct map *befo
         out->mesh_port = same->mesh_port;
         return;
     }
-    catalog_read_instance(i, scratch, &record);
+    catalog_read_instance_record(i, scratch, &record);
     out->zone = record.zone;
     for (size_t k = 0; k < record.n_meta; k++)
         if (span_is(record.meta[k].name, MESH_PORT_META) &&
@@ -158,7 +159,7 @@ static bool resolve_address(struct xds_service *v, const struct xds_view *world,
     *out = i->address;
     if (out->host != CATALOG_HOST_NAME)
         return true;
-    catalog_read_instance(i, scratch, &record);
+    catalog_read_instance_record(i, scratch, &record);
     if (!record.address.len)
         catalog_read_agent_record(i->agent, scratch, &record);
     if (!record.address.len || !world->resolve)
@@ -192,7 +193,7 @@ static void collect_instances(struct xds *x, struct xds_service *v, const struct
                                                .modified = catalog_instance_mod_revision(i) };
         read_record(i, &before, &x->scratch, &one->instance);
         for (size_t s = 0; s < v->traffic.n_subsets; s++)
-            if (catalog_has_tag(i, v->traffic.subsets[s].value))
+            if (catalog_instance_has_tag(i, v->traffic.subsets[s].value))
                 one->instance.subsets |= (uint16_t)(1U << s);
         if (one->instance.port || one->instance.mesh_port)
             tree_insert(out, &one->instance, &one->node);

@@ -20,7 +20,7 @@ struct xds_session *xds_session_open(struct xds *x, bool delta, uint64_t seed,
     return s;
 }
 
-void xds_free_service_reference(struct xds_session *s, struct xds_use *u)
+void xds_free_service_reference(struct xds_session *s, struct xds_service_reference *u)
 {
     map_remove(&s->use_of, (uintptr_t)u->service);
     xds_release_service(s->xds, u->service);
@@ -33,8 +33,8 @@ void xds_session_close(struct xds_session *s)
     struct alloc *alloc = s->xds->alloc;
     for (struct xds_watch *w = s->watches; w < s->watches + XDS_SERVED; w++) {
         while (w->entries.root)
-            xds_tree_remove_and_free(&w->entries, (void *)w->entries.root, sizeof(struct xds_entry),
-                                     alloc);
+            xds_tree_remove_and_free(&w->entries, (void *)w->entries.root,
+                                     sizeof(struct xds_session_resource), alloc);
         buf_close(&w->reason);
     }
     for (size_t i = 0; i < s->uses.n; i++)
@@ -46,11 +46,11 @@ void xds_session_close(struct xds_session *s)
     mem_free(alloc, s, sizeof(*s));
 }
 
-struct xds_entry *xds_find_or_add_resource(struct xds_session *s, enum xds_type type,
-                                           struct span name)
+struct xds_session_resource *xds_find_or_add_resource(struct xds_session *s, enum xds_type type,
+                                                      struct span name)
 {
     struct xds_watch *w = &s->watches[type];
-    struct xds_entry *e = (void *)tree_find(&w->entries, &name);
+    struct xds_session_resource *e = (void *)tree_find(&w->entries, &name);
     w->n += !e;
     return e ? e : xds_tree_insert_by_name(&w->entries, name, sizeof(*e), s->xds->alloc);
 }
@@ -60,7 +60,7 @@ void xds_prune_unused_resources(struct xds_session *s, enum xds_type type)
 {
     struct xds_watch *w = &s->watches[type];
     struct xds_list gone = { 0 };
-    struct xds_entry *e;
+    struct xds_session_resource *e;
     struct tree_path path;
     XDS_EACH (e, path, w) {
         if (!e->subscribed && !e->implied && !e->hash && !e->owed)
@@ -74,7 +74,7 @@ void xds_prune_unused_resources(struct xds_session *s, enum xds_type type)
 
 /* ---- requests ---- */
 
-static void subscribe(struct xds_watch *w, struct xds_entry *e, bool wanted)
+static void subscribe(struct xds_watch *w, struct xds_session_resource *e, bool wanted)
 {
     e->subscribed = wanted;
     /* If the client also has a wildcard subscription, send a response even when it unsubscribes
@@ -90,7 +90,7 @@ static void subscribe(struct xds_watch *w, struct xds_entry *e, bool wanted)
 static void set_subscriptions(struct xds_session *s, const struct xds_request *r)
 {
     struct xds_watch *w = &s->watches[r->type];
-    struct xds_entry *e;
+    struct xds_session_resource *e;
     struct tree_path path;
     w->named |= r->names.n > 0;
     bool wildcard = !w->named;
@@ -99,7 +99,7 @@ static void set_subscriptions(struct xds_session *s, const struct xds_request *r
             wildcard = true;
         else
             xds_find_or_add_resource(s, r->type, r->names.items[i])->listed = true;
-    wildcard &= xds_type_is_full_state(r->type);
+    wildcard &= xds_type_responses_list_all_resources(r->type);
     w->dirty |= wildcard != w->wildcard;
     w->wildcard = wildcard;
     XDS_EACH (e, path, w) {
@@ -116,7 +116,7 @@ static void update_subscriptions(struct xds_session *s, enum xds_type type,
     for (size_t i = 0; i < names->n; i++) {
         w->dirty = true;
         if (span_is(names->items[i], "*"))
-            w->wildcard = wanted && xds_type_is_full_state(type);
+            w->wildcard = wanted && xds_type_responses_list_all_resources(type);
         else
             subscribe(w, xds_find_or_add_resource(s, type, names->items[i]), wanted);
     }
@@ -128,11 +128,11 @@ static void apply_delta_request(struct xds_session *s, const struct xds_request 
 {
     struct xds_watch *w = &s->watches[r->type];
     if (!w->asked && !r->names.n)
-        w->wildcard = xds_type_is_full_state(r->type);
+        w->wildcard = xds_type_responses_list_all_resources(r->type);
     update_subscriptions(s, r->type, &r->dropped, false);
     update_subscriptions(s, r->type, &r->names, true);
     for (size_t i = 0; i < r->initial.n && !w->asked; i++) {
-        struct xds_entry *e =
+        struct xds_session_resource *e =
             xds_find_or_add_resource(s, r->type, xds_find_field(r->initial.items[i], 1));
         if (!number_digits(xds_find_field(r->initial.items[i], 2), &e->hash) || !e->hash)
             e->hash = 1;
@@ -143,7 +143,7 @@ static void apply_delta_request(struct xds_session *s, const struct xds_request 
     }
 }
 
-static bool reason_mentions(struct span reason, const struct xds_entry *e)
+static bool reason_mentions(struct span reason, const struct xds_session_resource *e)
 {
     struct span name = e->named.name;
     return reason.len && name.len > strlen(XDS_APP) &&
@@ -157,9 +157,9 @@ static void on_ack_or_nack(struct xds_session *s, const struct xds_request *r)
     struct xds_watch *w = &s->watches[r->type];
     struct span reason =
         span_of(r->reason.data, r->reason.len < XDS_REASON_MAX ? r->reason.len : XDS_REASON_MAX);
-    struct xds_entry *e;
+    struct xds_session_resource *e;
     struct tree_path path;
-    bool named = false, all = !s->delta && xds_type_is_full_state(r->type);
+    bool named = false, all = !s->delta && xds_type_responses_list_all_resources(r->type);
     w->in_flight = false;
     if (r->rejects) {
         buf_reset(&w->reason);
@@ -245,7 +245,7 @@ struct span xds_session_nack_reason(const struct xds_session *s, enum xds_type t
 static void visit_rejected(const struct xds_session *s, const struct xds_watch *w, xds_visit *visit,
                            void *context)
 {
-    struct xds_entry *e;
+    struct xds_session_resource *e;
     struct tree_path path;
     XDS_EACH (e, path, w) {
         if (!e->rejected || !e->use || !e->use->permitted)
@@ -264,7 +264,7 @@ static void visit_rejected(const struct xds_session *s, const struct xds_watch *
 void xds_session_visit_status(const struct xds_session *s, xds_visit *visit, void *context)
 {
     for (size_t i = 0; i < s->uses.n; i++) {
-        const struct xds_use *u = s->uses.items[i];
+        const struct xds_service_reference *u = s->uses.items[i];
         struct xds_fact f = { .kind = u->permitted ? XDS_USES : XDS_DENIED,
                               .service = u->service->name };
         if (u->calls)

@@ -41,18 +41,19 @@ void xds_load_traffic_config(const struct kv *kv, struct mesh_name of, struct ar
 }
 
 void xds_load_authorization_rules(const struct kv *kv, struct mesh_name of, struct arena *arena,
-                                  struct mesh_callers *out, struct xds_source sources[MESH_LISTS])
+                                  struct mesh_caller_rules *out,
+                                  struct xds_source sources[MESH_LISTS])
 {
     memset(out, 0, sizeof(*out));
     memset(sources, 0, MESH_LISTS * sizeof(*sources));
     for (int level = 0; level < MESH_LEVELS; level++) {
         struct mesh_reader r = { .arena = arena };
-        struct mesh_callers one;
+        struct mesh_caller_rules one;
         struct span key = mesh_build_caller_rules_key(of, level, arena);
         bool exists;
         const struct kv_version *v = last_valid(kv, key, arena->alloc, &exists);
         if (!v || !mesh_parse_caller_rules(&r, kv_value(v), of.ns, false, &one))
-            one = (struct mesh_callers){ .lists[MESH_ALLOW].given = exists };
+            one = (struct mesh_caller_rules){ .lists[MESH_ALLOW].given = exists };
         for (int k = 0; k < MESH_LISTS; k++)
             if (one.lists[k].given && !out->lists[k].given) {
                 out->lists[k] = one.lists[k];

@@ -8,28 +8,28 @@
 /* ---- the services that a session uses ---- */
 
 /* Re-evaluates the client's permissions on the service. Returns true if they changed. */
-static bool update_permissions(struct xds_session *s, struct xds_use *u)
+static bool update_permissions(struct xds_session *s, struct xds_service_reference *u)
 {
     struct mesh_name name = u->service->name;
-    struct xds_use was = *u;
+    struct xds_service_reference was = *u;
     u->permitted = s->ops->may(s->context, name, false);
     u->permitted_rules =
         mesh_name_equal(name, s->client.name) && s->ops->may(s->context, name, true);
     return was.permitted != u->permitted || was.permitted_rules != u->permitted_rules;
 }
 
-static struct xds_use *use_of(struct xds_builder *m, struct mesh_name name)
+static struct xds_service_reference *use_of(struct xds_builder *m, struct mesh_name name)
 {
     struct xds_session *s = m->session;
     struct xds_service *v = xds_acquire_service(s->xds, mesh_format_name("", name, m->arena));
-    struct xds_use *u = map_get(&s->use_of, (uintptr_t)v);
+    struct xds_service_reference *u = map_get(&s->use_of, (uintptr_t)v);
     if (u || s->uses.n == XDS_SERVICES_MAX) {
         xds_release_service(s->xds, v);
         return u;
     }
     xds_service_refresh(s->xds, v, m->world);
     u = mem_alloc(s->xds->alloc, sizeof(*u));
-    *u = (struct xds_use){ .service = v, .version = v->version, .shape = v->shape };
+    *u = (struct xds_service_reference){ .service = v, .version = v->version, .shape = v->shape };
     update_permissions(s, u);
     map_set(&s->use_of, (uintptr_t)v, u);
     VEC_PUSH(&s->uses, s->xds->alloc, u);
@@ -38,7 +38,7 @@ static struct xds_use *use_of(struct xds_builder *m, struct mesh_name name)
 
 struct xds_service *xds_lookup_service(struct xds_builder *m, struct mesh_name name, bool calls)
 {
-    struct xds_use *u = use_of(m, name);
+    struct xds_service_reference *u = use_of(m, name);
     if (u) {
         u->types |= (uint8_t)(1U << m->type);
         m->session->xds->facts += calls && !u->calls;
@@ -60,7 +60,7 @@ static void refresh_services(struct xds_session *s, const struct xds_view *world
 {
     bool reshaped = false;
     for (size_t i = 0; i < s->uses.n; i++) {
-        struct xds_use *u = s->uses.items[i];
+        struct xds_service_reference *u = s->uses.items[i];
         xds_service_refresh(s->xds, u->service, world);
         if (s->epoch != s->xds->epoch && update_permissions(s, u)) {
             reshaped = true;
@@ -113,7 +113,7 @@ static void expand_wildcard(struct xds_builder *m, bool keep)
     struct xds_session *s = m->session;
     struct xds_watch *w = &s->watches[m->type];
     struct xds_list names = { 0 };
-    struct xds_entry *e;
+    struct xds_session_resource *e;
     struct tree_path path;
     if (w->wildcard)
         (m->type == XDS_CLUSTER ? xds_list_cluster_names : xds_list_listener_names)(m, &names);
@@ -137,12 +137,12 @@ static void expand_wildcard(struct xds_builder *m, bool keep)
 static void resend_endpoints(struct xds_session *s, struct span name)
 {
     struct xds_watch *w = &s->watches[XDS_ENDPOINTS];
-    struct xds_entry *e = (void *)tree_find(&w->entries, &name);
+    struct xds_session_resource *e = (void *)tree_find(&w->entries, &name);
     if (e && !s->client.grpc)
         e->owed = w->dirty = true;
 }
 
-static struct span build_resource(struct xds_builder *m, struct xds_entry *e)
+static struct span build_resource(struct xds_builder *m, struct xds_session_resource *e)
 {
     static struct span (*const makers[XDS_SERVED])(struct xds_builder *, struct span) = {
         xds_build_cluster, xds_build_endpoints, xds_build_listener, xds_build_routes
@@ -157,10 +157,10 @@ static struct span build_resource(struct xds_builder *m, struct xds_entry *e)
     return bytes;
 }
 
-static void add_entry(struct xds_builder *m, struct xds_entry *e, struct response *r)
+static void add_entry(struct xds_builder *m, struct xds_session_resource *e, struct response *r)
 {
     struct arena *a = m->arena;
-    bool delta = m->session->delta, all = !delta && xds_type_is_full_state(m->type);
+    bool delta = m->session->delta, all = !delta && xds_type_responses_list_all_resources(m->type);
     struct span bytes = build_resource(m, e), name = e->named.name;
     bool news = e->owed || e->hash != m->hash;
     r->bytes += bytes.len;
@@ -202,7 +202,7 @@ static void send(struct xds_builder *m, struct response *r)
 
 /* True if the endpoints must wait for host names to be resolved. Otherwise a client that reconnects
  * from another member would lose those instances in the meantime. */
-static bool is_resolving(struct xds_builder *m, const struct xds_entry *e)
+static bool is_resolving(struct xds_builder *m, const struct xds_session_resource *e)
 {
     struct xds_target t;
     return !e->use && e->subscribed && xds_parse_cluster_name(e->named.name, &t) &&
@@ -211,7 +211,8 @@ static bool is_resolving(struct xds_builder *m, const struct xds_entry *e)
 
 /* True if the entry should be skipped. Endpoints are rebuilt only when their service has changed,
  * and those that do not fit wait for the next response. */
-static bool skip_endpoints(struct xds_watch *w, const struct xds_entry *e, const struct response *r)
+static bool skip_endpoints(struct xds_watch *w, const struct xds_session_resource *e,
+                           const struct response *r)
 {
     if (e->use && !e->owed && e->version == e->use->version)
         return true;
@@ -225,7 +226,7 @@ static void respond(struct xds_builder *m, enum xds_type type, bool keep)
     struct xds_session *s = m->session;
     struct xds_watch *w = &s->watches[type];
     struct response r = { .news = !w->answered && w->wildcard };
-    struct xds_entry *e;
+    struct xds_session_resource *e;
     struct tree_path path;
     uint8_t bit = (uint8_t)(1U << type);
     bool unwanted = false;
@@ -235,7 +236,7 @@ static void respond(struct xds_builder *m, enum xds_type type, bool keep)
     m->type = type;
     for (size_t i = 0; i < s->uses.n; i++)
         s->uses.items[i]->types &= (uint8_t)~bit;
-    if (xds_type_is_full_state(type))
+    if (xds_type_responses_list_all_resources(type))
         expand_wildcard(m, keep);
     XDS_EACH (e, path, w) {
         if (type != XDS_ENDPOINTS || !(skip_endpoints(w, e, &r) || is_resolving(m, e)))
@@ -263,7 +264,7 @@ static bool is_acknowledged(const struct xds_watch *w)
  * of that listener or route. */
 static bool has_rejected(const struct xds_watch *w)
 {
-    struct xds_entry *e;
+    struct xds_session_resource *e;
     struct tree_path path;
     XDS_EACH (e, path, w) {
         if (e->rejected)

@@ -37,7 +37,8 @@ void xds_load_traffic_config(const struct kv *kv, struct mesh_name of, struct ar
 /* Loads the service's effective caller rules. If the stored config is invalid, its last valid
  * version is used; without one, all callers are denied. */
 void xds_load_authorization_rules(const struct kv *kv, struct mesh_name of, struct arena *arena,
-                                  struct mesh_callers *out, struct xds_source sources[MESH_LISTS]);
+                                  struct mesh_caller_rules *out,
+                                  struct xds_source sources[MESH_LISTS]);
 
 /* ---- the server ---- */
 
@@ -51,7 +52,8 @@ struct xds_view {
     const struct catalog *catalog;
     struct span domain;                    /* the CA's trust domain; empty if there is no CA */
     const struct catalog_regions *regions; /* NULL if regions are not in use */
-    /* Optional; resolves a host name. Call xds_invalidate_hosts when a result changes. */
+    /* Optional; resolves a host name. Call xds_invalidate_resolved_host_names when a result
+     * changes. */
     enum xds_host (*resolve)(void *context, struct span name, struct catalog_address *out);
     void *context;
 };
@@ -62,7 +64,8 @@ void xds_close(struct xds *x); /* close all sessions first */
  * false if no client uses the service. */
 bool xds_invalidate_service(struct xds *x, struct mesh_name name, bool config);
 void xds_invalidate_all(struct xds *x);
-void xds_invalidate_hosts(struct xds *x); /* Makes services with host names resolve them again. */
+void xds_invalidate_resolved_host_names(
+    struct xds *x); /* Makes services with host names resolve them again. */
 /* Makes all sessions re-evaluate their clients' permissions. */
 void xds_invalidate_permissions(struct xds *x);
 

@@ -18,14 +18,14 @@
 enum { XDS_ASSIGNMENTS_MAX = 128 }; /* cached endpoint encodings per service */
 
 /* The first field of any struct that is stored in a tree by name. */
-struct xds_named {
+struct xds_tree_node {
     struct tree_node node;
     struct span name;
 };
 extern const struct tree_type xds_by_name;
 /* Allocates a zeroed struct of the given size and inserts it under name. */
 void *xds_tree_insert_by_name(struct tree *t, struct span name, size_t size, struct alloc *alloc);
-void xds_tree_remove_and_free(struct tree *t, struct xds_named *n, size_t size,
+void xds_tree_remove_and_free(struct tree *t, struct xds_tree_node *n, size_t size,
                               struct alloc *alloc);
 
 /* ---- service.c ---- */
@@ -42,7 +42,7 @@ struct xds_instance {
 };
 
 struct xds_service {
-    struct xds_named named;
+    struct xds_tree_node named;
     struct mesh_name name;
     size_t users;
     bool stale, config_stale;
@@ -75,7 +75,7 @@ void xds_service_refresh(struct xds *x, struct xds_service *v, const struct xds_
 
 /* ---- session.c, sync.c ---- */
 
-struct xds_use {
+struct xds_service_reference {
     struct xds_service *service;
     uint64_t version, shape; /* the service's change counters as last seen by this session */
     bool permitted, permitted_rules;
@@ -84,11 +84,11 @@ struct xds_use {
     bool calls;
 };
 
-struct xds_entry {
-    struct xds_named named;
-    struct xds_use *use; /* the service that the resource was built from, or NULL */
-    uint64_t version;    /* the service's version when the resource was built */
-    uint64_t hash;       /* hash of the client's copy; 0 if it has none */
+struct xds_session_resource {
+    struct xds_tree_node named;
+    struct xds_service_reference *use; /* the service that the resource was built from, or NULL */
+    uint64_t version;                  /* the service's version when the resource was built */
+    uint64_t hash;                     /* hash of the client's copy; 0 if it has none */
     int64_t config_version;
     /* subscribed: requested by name; implied: covered by a wildcard subscription. */
     bool subscribed, implied;
@@ -116,14 +116,14 @@ struct xds_session {
     struct xds_client client;
     struct xds_watch watches[XDS_SERVED];
     struct map use_of; /* maps a struct xds_service pointer to its entry in `uses` */
-    VEC(struct xds_use *) uses;
+    VEC(struct xds_service_reference *) uses;
     struct buf callers; /* the last caller report, as length-prefixed strings */
 };
 
-struct xds_entry *xds_find_or_add_resource(struct xds_session *s, enum xds_type type,
-                                           struct span name);
+struct xds_session_resource *xds_find_or_add_resource(struct xds_session *s, enum xds_type type,
+                                                      struct span name);
 void xds_prune_unused_resources(struct xds_session *s, enum xds_type type);
-void xds_free_service_reference(struct xds_session *s, struct xds_use *u);
+void xds_free_service_reference(struct xds_session *s, struct xds_service_reference *u);
 #define XDS_EACH(e, path, watch)                                                                   \
     for (tree_path_open(&(watch)->entries, &(path));                                               \
          ((e) = (void *)tree_path_next(&(path))) != NULL;)
@@ -141,7 +141,7 @@ struct xds_builder {
     struct arena *arena;
     enum xds_type type;
     /* The first service that was looked up while building the current resource. */
-    struct xds_use *use;
+    struct xds_service_reference *use;
     int64_t config_version; /* version of the mesh config from which the resource is built */
     uint64_t hash;          /* the resource's hash, if its builder already knows it */
 };
@@ -159,7 +159,7 @@ struct xds_target {
 };
 bool xds_parse_cluster_name(struct span text, struct xds_target *out);
 struct span xds_format_cluster_name(struct xds_builder *m, const struct xds_service *v,
-                                    const struct mesh_share *share);
+                                    const struct mesh_weighted_target *share);
 
 /* Lists the names of the clusters that a wildcard subscription covers. */
 void xds_list_cluster_names(struct xds_builder *m, struct xds_list *out);
@@ -177,7 +177,7 @@ struct span xds_encode_string_matcher(struct arena *a,
                                       struct span pattern); /* encodes a StringMatcher */
 struct span xds_encode_dns_cache_config(struct arena *a);
 /* Encodes the metadata that marks an endpoint without mutual TLS. */
-struct span xds_encode_plaintext_metadata(struct arena *a);
+struct span xds_encode_non_mtls_endpoint_metadata(struct arena *a);
 
 /* Encodes the fields of the TransportSocket with which a client connects to `server` by mutual
  * TLS. */

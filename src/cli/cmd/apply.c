@@ -80,7 +80,7 @@ static int apply_file(const struct options *o, struct arena *arena)
     struct buf file, body;
     buf_open(&file, arena->alloc);
     buf_open(&body, arena->alloc);
-    int status = document_read(o->args[0], &file);
+    int status = cli_read_json_or_yaml_file(o->args[0], &file);
     if (status == EXIT_DONE)
         status = build_body(o, buf_all(&file), &body);
     if (status == EXIT_DONE)

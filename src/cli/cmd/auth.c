@@ -27,7 +27,7 @@ static int auth_status(const struct options *o, struct arena *arena)
     if (status != EXIT_DONE)
         return status;
     if (pb_auth_status_response_decode(c->answer, c->arena, &r) != ERR_OK)
-        return cli_bad_response();
+        return cli_report_malformed_response();
     printf(c->o->json ? "{\"enabled\":%s,\"revision\":%llu}\n" : "enabled:  %s\nrevision: %llu\n",
            r.enabled ? "true" : "false", (unsigned long long)r.auth_revision);
     return EXIT_DONE;
@@ -54,7 +54,7 @@ static const struct cli_verb auth_verbs[] = {
       .would = "disable authentication",
       .risk = "Anyone who can connect can then read and change everything." },
     { "status", VERB_READS, auth_status, .text = "show whether authentication is enabled" },
-    { "can-i USER VERB RESOURCE", VERB_READS, cli_can_i,
+    { "can-i USER VERB RESOURCE", VERB_READS, cli_run_can_i_command,
       .text = "show whether a user may perform an action, and which role, policy or guard "
               "decides; exits with 0 for yes, 1 for no, and 2 or more for an error",
       .options = { &opt_kind, &opt_environment, &opt_can_i_namespace, &opt_services } },

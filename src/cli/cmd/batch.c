@@ -84,9 +84,9 @@ static int run_batch(const struct options *o, struct arena *arena)
         return cli_usage(o);
     json_t *a = batch_request(o, resume ? "POST" : "GET", id, resume ? ":resume" : "", &status);
     if (status == EXIT_DONE && a && resume)
-        status = batch_wait(o, &a);
+        status = cli_poll_batch_until_finished(o, &a);
     if (status == EXIT_DONE && a && (resume || o->json))
-        batch_print_result(o, a);
+        cli_print_batch_result(o, a);
     else if (status == EXIT_DONE && a)
         table_print_one(columns, a, batch_cells);
     json_decref(a);

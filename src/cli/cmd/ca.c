@@ -65,7 +65,7 @@ static int put_file(struct jsonw *w, const char *name, const char *path)
     return status;
 }
 
-int ca_build_request(const struct options *o, struct arena *arena, struct span *body)
+int cli_build_ca_request_body(const struct options *o, struct arena *arena, struct span *body)
 {
     struct buf b;
     struct jsonw w;
@@ -174,7 +174,7 @@ static int ca_export(const struct options *o, struct arena *arena)
 static int ca_rotate(const struct options *o, struct arena *arena)
 {
     struct span body;
-    int status = ca_build_request(o, arena, &body);
+    int status = cli_build_ca_request_body(o, arena, &body);
     return status == EXIT_DONE ? ask(o, "POST", "/v1/cluster/ca/rotate", body, show_cas) : status;
 }
 
@@ -208,7 +208,8 @@ const struct cli_command ca_command = {
 
 /* ---- confman join-token ---- */
 
-int join_token_build_request(const struct options *o, struct arena *arena, struct span *body)
+int cli_build_join_token_request_body(const struct options *o, struct arena *arena,
+                                      struct span *body)
 {
     int64_t uses = option_given(o, "uses") ? option_number(o, "uses") : 1;
     int64_t ttl_s = option_given(o, "ttl") ? option_number(o, "ttl") : ENROLL_TOKEN_TTL_S;
@@ -245,7 +246,7 @@ static void show_new_token(const json_t *answer)
 static int token_create(const struct options *o, struct arena *arena)
 {
     struct span body;
-    int status = join_token_build_request(o, arena, &body);
+    int status = cli_build_join_token_request_body(o, arena, &body);
     return status == EXIT_DONE ? ask(o, "POST", "/v1/cluster/tokens", body, show_new_token)
                                : status;
 }

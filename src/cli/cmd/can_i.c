@@ -15,7 +15,7 @@ static void print_field(const json_t *answer, const char *before, const char *na
 
 /* Runs `confman auth can-i`. If the server rejects the query itself, returns EXIT_USAGE instead of
  * EXIT_REFUSED, because exit status 1 is reserved for the answer "no". */
-int cli_can_i(const struct options *o, struct arena *arena)
+int cli_run_can_i_command(const struct options *o, struct arena *arena)
 {
     struct buf path;
     json_t *answer = NULL;

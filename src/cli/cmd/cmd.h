@@ -13,8 +13,9 @@ int cli_print_man_page(void);      /* prints the commands' part of the man page 
 
 /* True for the commands that need no running confman server: `snapshot status`, `snapshot verify`,
  * `snapshot restore`, and `import etcd` if further arguments follow. */
-bool cli_is_offline_verb(int argc, char **argv);
-/* Removes the global options from a command line for which cli_is_offline_verb is true. Appends
+bool cli_is_offline_subcommand(int argc, char **argv);
+/* Removes the global options from a command line for which cli_is_offline_subcommand is true.
+ * Appends
  * --json if they ask for JSON output. Prints errors and warnings, and returns an exit status. */
 int cli_strip_global_options(int *argc, char **argv);
 
@@ -61,16 +62,16 @@ int cli_complete(int argc, char **argv);
 int run_diff(const struct options *o, struct arena *arena); /* `diff` and `flag diff` */
 int flag_rollback(const struct options *o, struct arena *arena);
 int flag_export(const struct options *o, struct arena *arena);
-int cli_can_i(const struct options *o, struct arena *arena);
+int cli_run_can_i_command(const struct options *o, struct arena *arena);
 int cli_grant(const struct options *o, struct arena *arena); /* `role grant` and `role revoke` */
 /* Names the regions that did not answer a request about conflicts. */
 void region_warn_unreachable(const json_t *answer);
 /* Prints the conflicts that would be lost if a region were lost. `exposure` is the response of
  * `region what-if-lost`. */
-int region_print_conflicts_at_risk(const struct options *o, const json_t *exposure);
+int cli_print_conflicts_lost_with_region(const struct options *o, const json_t *exposure);
 int region_restore_all_conflicts(const struct options *o, struct arena *arena);
 int region_discard_all_conflicts(const struct options *o, struct arena *arena);
-void service_print(const json_t *instance); /* prints one instance as a line */
+void cli_print_service_instance(const json_t *instance); /* prints one instance as a line */
 int service_watch(const struct options *o, struct arena *arena);
 /* Writes the JSON field "value" from the arguments KEY VALUE, and the field "type" if `typed` is
  * set. If `type` is NULL, the stored config's type is kept. Prints an error and returns EXIT_USAGE

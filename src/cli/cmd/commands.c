@@ -121,7 +121,7 @@ static int unknown(const char *name)
 
 static bool is_help(const char *word)
 {
-    return word_is_listed("help --help -h", word);
+    return space_separated_list_contains("help --help -h", word);
 }
 
 /* confman help [COMMAND [VERB]] */
@@ -155,7 +155,7 @@ static void warn_of_misspelled_variables(void)
         const char *name = *entry + strlen(prefix);
         snprintf(given, sizeof(given), "%.*s", (int)strcspn(name, "="), name);
         const char *near = nearest_word(given, names, sizeof(names) / sizeof(*names));
-        if (near && !word_is_listed("ENDPOINT CONTEXT CONTEXTS", given))
+        if (near && !space_separated_list_contains("ENDPOINT CONTEXT CONTEXTS", given))
             cli_error(EXIT_DONE, "warning: %s%s has no effect; did you mean %s%s?", prefix, given,
                       prefix, near);
     }
@@ -201,7 +201,8 @@ static void warn_of_sdk_variables(const struct options *o)
 static bool dry_run_is_only_in_variable(const struct options *o)
 {
     const char *value = getenv("CONFMAN_DRY_RUN");
-    return value && value[0] && !word_is_listed("0 false False FALSE no off", value) &&
+    return value && value[0] &&
+           !space_separated_list_contains("0 false False FALSE no off", value) &&
            o->verb->effect != VERB_READS && verb_uses_global_option(o->verb, "dry-run") &&
            !o->dry_run;
 }

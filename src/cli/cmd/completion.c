@@ -235,9 +235,10 @@ static void offer_verbs(const struct typed *t)
 {
     const char *previous = "";
     for (const struct cli_verb *v = t->c->verbs; v->usage; v++) {
-        const char *word = verb_usage_skip_words(v, t->n_args);
+        const char *word = verb_usage_text_from_word_index(v, t->n_args);
         size_t n = strcspn(word, " ");
-        if (!verb_starts_with(v, t->args, t->n_args) || word - v->usage >= verb_name_length(v))
+        if (!verb_name_matches_leading_words(v, t->args, t->n_args) ||
+            word - v->usage >= verb_name_length(v))
             continue;
         if (strncmp(word, previous, n + 1) != 0)
             offer(word, n, last(t));
@@ -259,7 +260,7 @@ static void complete(const struct typed *t)
     } else if (!v || (!t->n_args && command_has_verbs(t->c))) {
         offer_verbs(t);
     } else {
-        const char *next = verb_usage_skip_words(v, t->n_args);
+        const char *next = verb_usage_text_from_word_index(v, t->n_args);
         bool first = next == v->usage + verb_name_length(v) + 1;
         if (!offer_choices(next, last(t)) && first &&
             strncmp(next + (*next == '['), "FILE", 4) != 0)
@@ -277,7 +278,8 @@ static int read_words(struct typed *t)
     for (int i = 0; i < t->n - 1; i++) {
         const struct cli_option *option = option_before_value(t, t->words[i]);
         const char *name = option_name_from_arg(t->words[i]);
-        if (word_is_listed(names, name ? name : "") && (!option || i + 2 < t->n) && n + 2 < 32) {
+        if (space_separated_list_contains(names, name ? name : "") && (!option || i + 2 < t->n) &&
+            n + 2 < 32) {
             kept[n++] = t->words[i];
             if (option)
                 kept[n++] = t->words[i + 1];
@@ -304,7 +306,8 @@ int cli_complete(int argc, char **argv)
         arena_close(&arena);
         return EXIT_DONE;
     }
-    if (argc > 1 && leading == argc - 1 && word_is_listed("-o --output", argv[argc - 2])) {
+    if (argc > 1 && leading == argc - 1 &&
+        space_separated_list_contains("-o --output", argv[argc - 2])) {
         offer_choices("table|json", argv[argc - 1]);
         return EXIT_DONE;
     }

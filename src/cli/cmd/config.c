@@ -33,7 +33,7 @@ static int ask(const struct options *o, const char *method, struct buf *path, st
     struct span text;
     int status = door_text(o, method, path, body, arena, &text);
     if (status == EXIT_DONE && jdoc_read_large(text, arena, out, &fault) != ERR_OK)
-        status = cli_bad_response();
+        status = cli_report_malformed_response();
     return status;
 }
 

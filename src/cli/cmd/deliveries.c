@@ -52,7 +52,7 @@ static int print_page(struct table *t, struct span answer, struct arena *arena, 
     json_t *json, *client, *s, *member;
     size_t i, k;
     if (jsonr_read(answer, &json, why) != ERR_OK)
-        return cli_bad_response();
+        return cli_report_malformed_response();
     json_array_foreach(json_object_get(json, "clients"), i, client)
     {
         json_array_foreach(json_object_get(client, "subscriptions"), k, s)

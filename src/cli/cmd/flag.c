@@ -172,7 +172,7 @@ static bool report_local_override(const json_t *answer)
 static int suggest_definition(const struct options *o, const char *word)
 {
     const char *environment = option_text(o, "environment");
-    bool off = word_is_listed("false off no 0 disabled", word);
+    bool off = space_separated_list_contains("false off no 0 disabled", word);
     return cli_error(EXIT_USAGE,
                      "flag set: \"%s\" is not a definition, which is a JSON object. To turn the "
                      "flag %s for everybody: confman flag set %s '{\"enabled\": %s}'%s%s",
@@ -220,7 +220,8 @@ static void warn_of_missing_variant(const char *name, const json_t *definition, 
     buf_open(&list, &cli_heap);
     json_object_foreach(variants, listed, value)
         buf_format(&list, "%s%s", list.len ? ", " : "", terminal_escape(listed));
-    if (variants ? !json_object_get(variants, variant) : !word_is_listed("on off", variant))
+    if (variants ? !json_object_get(variants, variant)
+                 : !space_separated_list_contains("on off", variant))
         cli_error(EXIT_DONE,
                   "warning: the prerequisite %s is never met, because that flag has no variant "
                   "\"%s\"; use one of: %.*s",
@@ -348,7 +349,7 @@ static int run_set(const struct options *o, struct arena *arena)
     buf_open(&body, arena->alloc);
     int status = EXIT_DONE;
     if (strcmp(given, "-") == 0)
-        status = document_read("-", &body);
+        status = cli_read_json_or_yaml_file("-", &body);
     else
         buf_text(&body, given);
     path_of(&path, o, o->args[1], "");

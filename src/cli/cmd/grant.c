@@ -76,7 +76,7 @@ static bool has_any_verb(const json_t *grant, const char *list)
         {
             if (span_is(jsonr_string_to_span(held), verb) ||
                 (span_is(jsonr_string_to_span(held), "write") &&
-                 word_is_listed("propose approve put delete publish", verb)))
+                 space_separated_list_contains("propose approve put delete publish", verb)))
                 return true;
         }
     }

@@ -9,7 +9,7 @@ json_t *health_fetch_report(struct client *c);
 /* If the report finds no quorum, reconnects c to another member that has a leader. It then frees
  * and clears *report and returns true, and the caller fetches the report again. This catches a
  * member that was just partitioned and still reports a leader. */
-bool health_try_other_member(struct client *c, json_t **report);
+bool health_switch_member_if_no_quorum(struct client *c, json_t **report);
 /* Asks /health why writes fail, and returns NULL if it names no reason. It sends no credentials,
  * because a password cannot be verified without a quorum. */
 const char *health_fetch_failure_reason(const struct options *o, struct arena *arena);

@@ -26,7 +26,7 @@ static enum docfile_format inspect(const struct options *o, enum docfile_format 
         docfile_is_configmap(file.root)) {
         format = DOCFILE_CONFIGMAP;
     } else if (good && !docfile_reject_kubernetes_secret(&file)) {
-        document_print_warnings(o->args[0], &file);
+        cli_print_file_parse_warnings(o->args[0], &file);
         if (file.n_respelled)
             cli_error(EXIT_DONE, "to keep such values as they are written, quote them or add "
                                  "--numbers-as-text");

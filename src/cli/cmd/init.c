@@ -65,9 +65,10 @@ static int report_log(const struct init *x, const char *what)
 
 static bool is_for_temporary_server(const char *name)
 {
-    return word_is_listed("name data-dir advertise-client advertise-peer audit-log bcrypt-cost "
-                          "store-bytes-max hold-level settings-for-copy",
-                          name) ||
+    return space_separated_list_contains(
+               "name data-dir advertise-client advertise-peer audit-log bcrypt-cost "
+               "store-bytes-max hold-level settings-for-copy",
+               name) ||
            strncmp(name, "seal-", 5) == 0 || strncmp(name, "managed-tls-", 12) == 0;
 }
 
@@ -460,7 +461,7 @@ static int import_seal(struct init *x, struct span config)
 /* Creates the data directory for the first member of a new region. Root gets a random password that
  * is never shown, so that nobody can write keys that would prevent this cluster from being added as
  * a region. Once it is added, the other regions' root user replaces this one. */
-int init_create_new_region_data(const struct setup *s, struct span seal_config)
+int setup_create_data_for_new_region(const struct setup *s, struct span seal_config)
 {
     struct init x = { .setup = *s,
                       .arena = s->arena,
@@ -540,9 +541,9 @@ static int run_init(const struct options *o, struct arena *arena)
     x.cluster_token = random_hex(arena);
     int status = setup_choose_password(o, arena, &x.password);
     if (status == EXIT_DONE)
-        status = ca_build_request(o, arena, &x.ca_request);
+        status = cli_build_ca_request_body(o, arena, &x.ca_request);
     if (status == EXIT_DONE)
-        status = join_token_build_request(o, arena, &x.token_request);
+        status = cli_build_join_token_request_body(o, arena, &x.token_request);
     if (status == EXIT_DONE)
         status = setup_begin(&x.setup, o, arena);
     if (status != EXIT_DONE)

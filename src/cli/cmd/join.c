@@ -248,7 +248,7 @@ static int store_answer(struct join *j)
         setup_set_setting(s, "join", list_members(j, "peer"));
     } else if (status == EXIT_DONE) {
         setup_set_setting(s, "await-region", "true");
-        status = init_create_new_region_data(s, jsonr_get_text(j->answer, "seal_config"));
+        status = setup_create_data_for_new_region(s, jsonr_get_text(j->answer, "seal_config"));
     }
     return status == EXIT_DONE ? setup_commit_settings_file(s) : status;
 }

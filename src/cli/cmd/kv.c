@@ -55,7 +55,7 @@ static int run_put(const struct options *o, struct arena *arena)
     struct pb_put_response r;
     struct jsonw w;
     if (pb_put_response_decode(answer, arena, &r) != ERR_OK)
-        return cli_bad_response();
+        return cli_report_malformed_response();
     if (!o->json) {
         puts("OK");
         if (r.prev_kv)
@@ -174,7 +174,7 @@ static int get_stream(const struct options *o, const struct buf *request)
         if (status != EXIT_DONE || !message.data)
             break;
         if (pb_range_stream_response_decode(message, &arena, &m) != ERR_OK || !m.range_response) {
-            status = cli_bad_response();
+            status = cli_report_malformed_response();
         } else {
             if (!option_flag(o, "count-only") ||
                 m.range_response->header) /* the last piece has the count */
@@ -219,7 +219,7 @@ static int run_get(const struct options *o, struct arena *arena)
     if (status != EXIT_DONE)
         return status;
     if (pb_range_response_decode(answer, arena, &r) != ERR_OK)
-        return cli_bad_response();
+        return cli_report_malformed_response();
     if (option_flag(o, "stream")) {
         print_piece(o, &r);
     } else if (o->json) {
@@ -259,10 +259,11 @@ static int run_del(const struct options *o, struct arena *arena)
     struct pb_delete_range_response r;
     struct buf b;
     struct jsonw w;
-    int status = option_flag(o, "force") ? EXIT_DONE : reserved_keys_check_delete(o, &m, arena);
+    int status =
+        option_flag(o, "force") ? EXIT_DONE : cli_refuse_delete_of_secret_keys(o, &m, arena);
     if (status == EXIT_DONE && dry_run_is_active()) {
         describe_range_deletion(o);
-        status = dry_run_add_key_count(o, &m, arena);
+        status = dry_run_add_key_count_to_report(o, &m, arena);
     }
     if (status == EXIT_DONE)
         status = delete_range(o, &m, arena, &r);

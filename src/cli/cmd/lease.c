@@ -141,7 +141,7 @@ static int time_to_live(const struct options *o, struct arena *arena)
     if (status != EXIT_DONE)
         return status;
     if (pb_lease_time_to_live_response_decode(c->answer, c->arena, &r) != ERR_OK)
-        return cli_bad_response();
+        return cli_report_malformed_response();
     if (r.ttl < 0)
         return cli_error(EXIT_REFUSED,
                          "lease %llx has expired or does not exist; see confman lease list",
@@ -163,7 +163,7 @@ static int list(const struct options *o, struct arena *arena)
     if (status != EXIT_DONE)
         return status;
     if (pb_lease_leases_response_decode(c->answer, c->arena, &r) != ERR_OK)
-        return cli_bad_response();
+        return cli_report_malformed_response();
     if (c->o->json) {
         fputs("{\"leases\":[", stdout);
         for (size_t i = 0; i < r.n_leases; i++)
@@ -203,7 +203,7 @@ static int keep_alive(const struct options *o, struct arena *arena)
         if (status != EXIT_DONE || !message.data)
             break;
         if (pb_lease_keep_alive_response_decode(message, c->arena, &r) != ERR_OK)
-            status = cli_bad_response();
+            status = cli_report_malformed_response();
         else if (r.ttl <= 0)
             status = cli_error(EXIT_REFUSED,
                                "lease %llx has expired or does not exist; see confman lease list",

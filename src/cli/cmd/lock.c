@@ -34,7 +34,7 @@ static int grant(struct client *c, struct turn *t)
     if (status != EXIT_DONE)
         return status;
     if (pb_lease_grant_response_decode(answer, t->arena, &r) != ERR_OK)
-        return cli_bad_response();
+        return cli_report_malformed_response();
     t->lease = r.id;
     t->ttl_s = r.ttl;
     return EXIT_DONE;
@@ -127,7 +127,7 @@ static int take_turn(struct turn *t, const char *path, struct buf *request, stru
     if (status == EXIT_DONE)
         status = client_next(c, true, answer);
     if (status == EXIT_DONE && !answer->data)
-        status = cli_bad_response();
+        status = cli_report_malformed_response();
     if (status == EXIT_DONE)
         *answer = arena_copy(t->arena, *answer);
     client_close(c);
@@ -206,7 +206,7 @@ static int run_lock(const struct options *o, struct arena *arena)
     int status = take_turn(&t, "/v3lockpb.Lock/Lock", &request, &answer, fill_lock);
     buf_close(&request);
     if (status == EXIT_DONE && pb_lock_response_decode(answer, arena, &r) != ERR_OK)
-        status = cli_bad_response();
+        status = cli_report_malformed_response();
     if (status == EXIT_DONE) {
         if (!o->command)
             print_turn(o, r.key, NULL);
@@ -236,7 +236,7 @@ static int stand(const struct options *o, struct arena *arena)
     buf_close(&request);
     if (status == EXIT_DONE &&
         (pb_campaign_response_decode(answer, arena, &r) != ERR_OK || !r.leader))
-        status = cli_bad_response();
+        status = cli_report_malformed_response();
     if (status == EXIT_DONE) {
         struct span value = span_text(o->args[1]);
         print_turn(o, r.leader->key, &value);
@@ -264,7 +264,7 @@ static int observe(const struct options *o)
         if (status != EXIT_DONE || !message.data)
             break;
         if (pb_leader_response_decode(message, &arena, &r) != ERR_OK || !r.kv)
-            status = cli_bad_response();
+            status = cli_report_malformed_response();
         else
             print_turn(o, r.kv->key, &r.kv->value);
         arena_reset(&arena);

@@ -20,7 +20,7 @@ static int ask(const struct options *o, const char *method, const char *path, js
         return EXIT_UNREACHABLE;
     int status = client_http(c, method, path, SPAN_NONE, &answer);
     if (status == EXIT_DONE && jsonr_read(answer, out, why) != ERR_OK)
-        status = cli_bad_response();
+        status = cli_report_malformed_response();
     client_close(c);
     return status;
 }

@@ -28,7 +28,8 @@ static int ask_alarm(const struct options *o, struct arena *arena, const struct 
     buf_close(&request);
     if (status != EXIT_DONE)
         return status;
-    return pb_alarm_response_decode(answer, arena, out) == ERR_OK ? EXIT_DONE : cli_bad_response();
+    return pb_alarm_response_decode(answer, arena, out) == ERR_OK ? EXIT_DONE
+                                                                  : cli_report_malformed_response();
 }
 
 static void print_alarms(const struct options *o, const struct pb_alarm_response *r)
@@ -106,13 +107,13 @@ static int run_hash(const struct options *o, struct arena *arena)
     pb_hash_kv_request_encode(&m, &request);
     int status = grpc_once(o, "/etcdserverpb.Maintenance/HashKV", &request, arena, &answer);
     if (status == EXIT_DONE && pb_hash_kv_response_decode(answer, arena, &kv) != ERR_OK)
-        status = cli_bad_response();
+        status = cli_report_malformed_response();
     buf_reset(&request);
     if (status == EXIT_DONE)
         status = grpc_once(o, "/etcdserverpb.Maintenance/Hash", &request, arena, &answer);
     buf_close(&request);
     if (status == EXIT_DONE && pb_hash_response_decode(answer, arena, &all) != ERR_OK)
-        status = cli_bad_response();
+        status = cli_report_malformed_response();
     if (status != EXIT_DONE)
         return status;
     int64_t at = kv.hash_revision ? kv.hash_revision
@@ -203,7 +204,7 @@ static int run_compact(const struct options *o, struct arena *arena)
     if (status != EXIT_DONE)
         return status;
     if (pb_compaction_response_decode(answer, arena, &r) != ERR_OK)
-        return cli_bad_response();
+        return cli_report_malformed_response();
     if (!o->json) {
         printf("compacted revision %lld\n", (long long)m.revision);
         return EXIT_DONE;

@@ -62,7 +62,7 @@ static int resolve_member(const struct options *o, struct arena *arena, uint64_t
     if (status != EXIT_DONE)
         return status;
     if (pb_member_list_response_decode(c->answer, arena, &r) != ERR_OK)
-        return cli_bad_response();
+        return cli_report_malformed_response();
     for (size_t i = 0; i < r.n_members; i++) {
         const struct pb_member *m = &r.members[i];
         if (is_hex && m->id == (uint64_t)number) {
@@ -178,7 +178,7 @@ static int finish(struct member_call *c, const char *path)
     if (status != EXIT_DONE)
         return status;
     if (pb_member_list_response_decode(c->answer, c->arena, &r) != ERR_OK)
-        return cli_bad_response();
+        return cli_report_malformed_response();
     return print_members(c, r.members, r.n_members, NULL);
 }
 
@@ -197,11 +197,11 @@ static int list(const struct options *o, struct arena *arena)
         status = client_call(client, "/etcdserverpb.Cluster/MemberList", &c->request, &c->answer);
         if (status == EXIT_DONE &&
             pb_member_list_response_decode(arena_copy(arena, c->answer), arena, &r) != ERR_OK)
-            status = cli_bad_response();
+            status = cli_report_malformed_response();
         own.consistency = NULL; /* The health report takes no parameters. */
         if (status == EXIT_DONE)
             report = health_fetch_report(client);
-    } while (health_try_other_member(client, &report));
+    } while (health_switch_member_if_no_quorum(client, &report));
     if (status == EXIT_DONE)
         status = print_members(c, r.members, r.n_members, report);
     json_decref(report);
@@ -235,7 +235,7 @@ static int choose_name(const struct options *o, struct arena *arena, struct span
     if (status != EXIT_DONE)
         return status;
     if (pb_member_list_response_decode(c->answer, arena, &r) != ERR_OK)
-        return cli_bad_response();
+        return cli_report_malformed_response();
     *name = span_text(o->args[1]);
     for (size_t i = 0; i < r.n_members; i++)
         if (span_is(r.members[i].name, o->args[1]))
@@ -265,7 +265,7 @@ static int add(const struct options *o, struct arena *arena)
     if (status != EXIT_DONE)
         return status;
     if (pb_member_add_response_decode(c->answer, c->arena, &r) != ERR_OK || !r.member)
-        return cli_bad_response();
+        return cli_report_malformed_response();
     if (c->o->json)
         return print_members(c, r.member, 1, NULL);
     printf("member %llx is added; start it with an empty data directory:\n"

@@ -156,7 +156,7 @@ static int range(struct client *c, const struct pb_range_request *q, struct aren
     answer = arena_copy(arena, answer);
     return pb_range_response_decode(answer, arena, out) == ERR_OK && out->header
                ? EXIT_DONE
-               : cli_bad_response();
+               : cli_report_malformed_response();
 }
 
 /* ---- what is to be changed there ---- */
@@ -428,7 +428,7 @@ static int take_event(struct mirror *m, const struct pb_event *e, int64_t *open)
 {
     int status = EXIT_DONE;
     if (!e->kv)
-        return cli_bad_response();
+        return cli_report_malformed_response();
     if (*open && e->kv->mod_revision != *open)
         status = flush(m, *open);
     if (status != EXIT_DONE)
@@ -447,7 +447,7 @@ static int take_message(struct mirror *m, struct span message, int64_t *open)
     int status = EXIT_DONE;
     arena_reset(&m->arena);
     if (!message.data || pb_watch_response_decode(message, &m->arena, &r) != ERR_OK || !r.header)
-        return cli_bad_response();
+        return cli_report_malformed_response();
     if (r.canceled && r.compact_revision)
         return NOT_THERE;
     if (r.canceled)
@@ -839,7 +839,7 @@ static int run_mirror(const struct options *o, struct arena *arena)
     name_all(m);
     int status = connection_resolve_source_cluster(&m->source_options, arena);
     if (status == EXIT_DONE && option_flag(o, "overwrite") && !m->spares_own)
-        status = reserved_keys_check_overwrite(o, m->target_prefix, m->target_end, arena);
+        status = cli_refuse_overwrite_of_secret_keys(o, m->target_prefix, m->target_end, arena);
     if (status == EXIT_DONE)
         warn_of_losses(m);
     if (!option_flag(o, "until-caught-up")) { /* an interrupted cut-over must not exit with 0 */

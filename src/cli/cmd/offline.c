@@ -15,16 +15,17 @@ static const char source_options[] =
 static int global_length(int argc, char **argv)
 {
     const char *name = option_name_from_arg(argv[0]);
-    if (word_is_listed("-ojson -otable", argv[0]))
+    if (space_separated_list_contains("-ojson -otable", argv[0]))
         return 1;
-    if (!name || !(word_is_listed(source_options, name) ||
-                   word_is_listed("endpoint context output json session consistency", name)))
+    if (!name ||
+        !(space_separated_list_contains(source_options, name) ||
+          space_separated_list_contains("endpoint context output json session consistency", name)))
         return 0;
     bool is_flag = option_lookup(&status_command, name)->type == OPTION_FLAG;
     return is_flag || strchr(argv[0], '=') || argc == 1 ? 1 : 2;
 }
 
-bool cli_is_offline_verb(int argc, char **argv)
+bool cli_is_offline_subcommand(int argc, char **argv)
 {
     const char *words[3];
     int n = 0;
@@ -35,7 +36,7 @@ bool cli_is_offline_verb(int argc, char **argv)
         i += length ? length : 1;
     }
     if (n >= 2 && strcmp(words[0], "snapshot") == 0)
-        return word_is_listed("status verify restore", words[1]);
+        return space_separated_list_contains("status verify restore", words[1]);
     return n == 3 && strcmp(words[0], "import") == 0 && strcmp(words[1], "etcd") == 0;
 }
 
@@ -56,9 +57,9 @@ static int check_global(int length, char **words, bool live_source, bool *json)
         return status;
     *json = *json || o.json;
     /* Accept the options that choose the output format. `name` is NULL for "-ojson". */
-    if (!name || word_is_listed("output json", name))
+    if (!name || space_separated_list_contains("output json", name))
         return EXIT_DONE;
-    if (live_source && word_is_listed(source_options, name))
+    if (live_source && space_separated_list_contains(source_options, name))
         return cli_error(EXIT_USAGE, "import etcd does not support --%s; use --source-%s", name,
                          name);
     return cli_error(EXIT_DONE, "warning: --%s has no effect: this command asks no confman server",

@@ -65,7 +65,7 @@ static int print_list(struct span answer)
     };
     json_t *json;
     if (jsonr_read(answer, &json, why) != ERR_OK)
-        return cli_bad_response();
+        return cli_report_malformed_response();
     table_print(columns, TABLE_HEADINGS, json_object_get(json, "quotas"), quota_cells);
     json_decref(json);
     return EXIT_DONE;

@@ -104,7 +104,7 @@ static int fetch_conflicts(const struct options *o, bool (*matches)(const json_t
     return status;
 }
 
-int region_print_conflicts_at_risk(const struct options *o, const json_t *exposure)
+int cli_print_conflicts_lost_with_region(const struct options *o, const json_t *exposure)
 {
     const char *name = o->args[1];
     if (!json_object_get(exposure, "conflicts")) {

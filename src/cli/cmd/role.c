@@ -33,7 +33,7 @@ static int role_list(const struct options *o, struct arena *arena)
     if (status != EXIT_DONE)
         return status;
     if (pb_auth_role_list_response_decode(c->answer, c->arena, &r) != ERR_OK)
-        return cli_bad_response();
+        return cli_report_malformed_response();
     auth_call_print_names(c, "roles", r.roles, r.n_roles);
     return EXIT_DONE;
 }
@@ -70,7 +70,7 @@ static int role_get(const struct options *o, struct arena *arena)
     if (status != EXIT_DONE)
         return status;
     if (pb_auth_role_get_response_decode(c->answer, c->arena, &r) != ERR_OK)
-        return cli_bad_response();
+        return cli_report_malformed_response();
     buf_open(&b, &cli_heap);
     jsonw_open(&w, &b);
     jsonw_object(&w);

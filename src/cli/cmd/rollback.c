@@ -119,7 +119,7 @@ static int send_rollback(const struct options *o, struct buf *path, struct span 
     else if (status == EXIT_DONE && !changed && option_flag(o, "prefix"))
         warn_of_empty_prefix(o);
     if (status == EXIT_DONE && result)
-        batch_print_result(o, result);
+        cli_print_batch_result(o, result);
     if (status == EXIT_DONE && by_name)
         warn_of_deletions(o, result);
     else if (status == EXIT_DONE && jsonr_get_integer(result, "removed"))

@@ -92,7 +92,7 @@ static int seal_verb(const struct options *o, const char *verb, struct buf *path
     bool status_only = strcmp(verb, "status") == 0, migrate = strcmp(verb, "migrate") == 0;
     bool init = strcmp(verb, "init") == 0;
     int status = EXIT_DONE;
-    caller.basic_fallback = word_is_listed("status seal", verb);
+    caller.basic_fallback = space_separated_list_contains("status seal", verb);
     buf_text(path, "/v1/seal");
     if (!status_only)
         buf_format(path, "/%s", verb);

@@ -110,7 +110,7 @@ static void print_names(const json_t *answer)
     table_print(columns, NULL, answer, count_cells);
 }
 
-void service_print(const json_t *instance)
+void cli_print_service_instance(const json_t *instance)
 {
     const char *host = jsonr_get_string(instance, "host");
     bool v6 = strchr(host, ':') != NULL;

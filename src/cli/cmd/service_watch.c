@@ -27,7 +27,7 @@ static void print_list(const char *word, const json_t *list)
         if (id)
             print_name(span_text(id));
         else
-            service_print(item);
+            cli_print_service_instance(item);
     }
 }
 

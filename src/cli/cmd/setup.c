@@ -112,7 +112,7 @@ static const char *address(const struct setup *s, const char *host, int64_t port
  * because Debian resolves a machine's own name to a loopback address. */
 bool setup_is_loopback(const char *host)
 {
-    return word_is_listed("localhost ::1", host) ||
+    return space_separated_list_contains("localhost ::1", host) ||
            (strncmp(host, "127.", 4) == 0 && !host[strspn(host, "0123456789.")]);
 }
 
@@ -147,7 +147,7 @@ static int read_addresses(struct setup *s, int64_t ports[3])
     const char *bind = option_text(s->o, "bind");
     s->host = option_text(s->o, "advertise");
     if (!s->host || !enroll_is_valid_host(span_text(s->host)) ||
-        word_is_listed("0.0.0.0 ::", s->host))
+        space_separated_list_contains("0.0.0.0 ::", s->host))
         return cli_error(EXIT_USAGE,
                          "%s: wants --advertise HOST, the name or IP address of this machine "
                          "without a port",
@@ -211,19 +211,20 @@ static void set_defaults(struct setup *s, const int64_t ports[3])
 static bool names_path(const char *name)
 {
     const char *last = strrchr(name, '-');
-    return (last && word_is_listed("-file -dir", last)) ||
-           word_is_listed("audit-log seal-command seal-key-file-previous sinks geo-map "
-                          "geo-database check-scripts",
-                          name);
+    return (last && space_separated_list_contains("-file -dir", last)) ||
+           space_separated_list_contains(
+               "audit-log seal-command seal-key-file-previous sinks geo-map "
+               "geo-database check-scripts",
+               name);
 }
 
 /* True for a file that need not exist yet: either the server reads it at each use, or systemd
  * provides it only while the service runs. */
 static bool may_appear_later(const char *name, const char *path)
 {
-    return word_is_listed("reference-vault-token-file seal-transit-token-file "
-                          "seal-transit-secret-id-file",
-                          name) ||
+    return space_separated_list_contains("reference-vault-token-file seal-transit-token-file "
+                                         "seal-transit-secret-id-file",
+                                         name) ||
            span_starts(span_text(path), SPAN("/run/credentials/"));
 }
 
@@ -236,7 +237,7 @@ static int check_input_file(const char *name, const char *path)
     const char *last = strrchr(name, '-');
     if (!path[0] || path[0] == '~' || may_appear_later(name, path))
         return EXIT_DONE;
-    if (word_is_listed("seal-key-file seal-key-file-previous", name)) {
+    if (space_separated_list_contains("seal-key-file seal-key-file-previous", name)) {
         enum err e = cipher_key_file(path, key, why);
         cipher_wipe(key, sizeof(key));
         return e == ERR_OK ? EXIT_DONE : cli_error(EXIT_USAGE, "--set %s: %s", name, why);
@@ -279,7 +280,7 @@ static int resolve_log_outputs(const struct setup *s, const char **value)
     *value = "";
     for (const char *item; (item = strsep(&rest, ",")) != NULL;) {
         if (item[0] && item[0] != '~' &&
-            !word_is_listed("stderr stdout default systemd/journal", item)) {
+            !space_separated_list_contains("stderr stdout default systemd/journal", item)) {
             item = setup_absolute_path(item, s->arena);
             if (check_output_file(s, "log-outputs", item) != EXIT_DONE)
                 return EXIT_USAGE;
@@ -330,15 +331,15 @@ static int check_settable(const char *name)
         { "listen-http", "contexts and join tokens need HTTP and gRPC at the same address" },
     };
     for (size_t i = 0; i < sizeof(refused) / sizeof(*refused); i++)
-        if (word_is_listed(refused[i].names, name))
+        if (space_separated_list_contains(refused[i].names, name))
             return cli_error(EXIT_USAGE, "--set cannot change %s; %s", name, refused[i].advice);
     return EXIT_DONE;
 }
 
 static void warn_of_unmanaged_tls(const struct setup *s, const char *name, const char *value)
 {
-    if (word_is_listed("cert-file peer-cert-file peer-client-cert-file peer-trusted-ca-file",
-                       name) &&
+    if (space_separated_list_contains(
+            "cert-file peer-cert-file peer-client-cert-file peer-trusted-ca-file", name) &&
         value[0] && !span_starts(span_text(value), span_text(setup_file_path(s, "tls/"))))
         cli_error(EXIT_DONE,
                   "warning: --set %s replaces a file that the cluster manages. Join tokens, the "
@@ -430,7 +431,7 @@ static int check_listeners(const struct setup *s, int64_t client_port)
     int status = EXIT_DONE;
     for (size_t i = 0; i < s->n_settings && status == EXIT_DONE; i++) {
         const struct setting *one = &s->settings[i];
-        if (word_is_listed(names, one->name))
+        if (space_separated_list_contains(names, one->name))
             status = try_listeners(s, one, &held);
         if (status == EXIT_DONE && strcmp(one->name, "listen") == 0)
             status = check_advertised_port(s, one, client_port);
@@ -471,7 +472,7 @@ static const char *describe_logged_problem(const char *log, struct arena *arena)
     const char *text = arena_format(arena, "%s", jsonr_get_string(line, "msg"));
     json_object_foreach(line, name, value)
     {
-        if (json_is_string(value) && !word_is_listed("level ts caller msg", name))
+        if (json_is_string(value) && !space_separated_list_contains("level ts caller msg", name))
             text = arena_format(arena, "%s: %s", text, json_string_value(value));
     }
     json_decref(line);
@@ -548,9 +549,9 @@ static void clear_server_variables(struct arena *arena)
 {
     for (char **entry = environ; *entry;) {
         const char *name = arena_text(arena, span_of(*entry, strcspn(*entry, "=")));
-        bool clear =
-            strncmp(name, "CONFMAN_", 8) == 0 && strchr(*entry, '=') &&
-            !word_is_listed("CONFMAN_CONTEXT CONFMAN_CONTEXTS CONFMAN_SEAL_TRANSIT_TOKEN", name);
+        bool clear = strncmp(name, "CONFMAN_", 8) == 0 && strchr(*entry, '=') &&
+                     !space_separated_list_contains(
+                         "CONFMAN_CONTEXT CONFMAN_CONTEXTS CONFMAN_SEAL_TRANSIT_TOKEN", name);
         entry = clear && unsetenv(name) == 0 ? environ : entry + 1;
     }
     unsetenv("NOTIFY_SOCKET");
@@ -579,8 +580,8 @@ static void remove_if_temporary(void *context, const char *name)
     const struct setup *s = context;
     const char *dot = strrchr(name, '.');
     if (dot && strlen(dot) == strlen(".XXXXXX") &&
-        word_is_listed("seal.key " SETTINGS_FILE ".new",
-                       arena_text(s->arena, span_of(name, (size_t)(dot - name)))))
+        space_separated_list_contains("seal.key " SETTINGS_FILE ".new",
+                                      arena_text(s->arena, span_of(name, (size_t)(dot - name)))))
         (void)unlink(setup_file_path(s, name));
 }
 
@@ -607,7 +608,8 @@ static void note_entry(void *context, const char *name)
     c->settings = c->settings || strcmp(name, SETTINGS_FILE) == 0;
     c->pending = c->pending || strcmp(name, SETTINGS_FILE ".new") == 0;
     bool half_written = span_starts(span_text(name), SPAN(SETTINGS_FILE ".new."));
-    c->other = c->other || !(half_written || word_is_listed(". .. lost+found " MARKER_FILE, name));
+    c->other = c->other || !(half_written ||
+                             space_separated_list_contains(". .. lost+found " MARKER_FILE, name));
 }
 
 /* Fails if the directory is not empty, unless its files were left by an interrupted setup. An

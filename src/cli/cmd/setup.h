@@ -72,9 +72,10 @@ extern const struct cli_option opt_root_password_file;
 
 /* Creates the data of a new region's first member: authentication is on, and there is no CA.
  * seal_config is the text of `confman seal export`, or empty for a key file. */
-int init_create_new_region_data(const struct setup *s, struct span seal_config);
+int setup_create_data_for_new_region(const struct setup *s, struct span seal_config);
 
 /* ---- ca.c: request bodies that init also sends ---- */
 
-int ca_build_request(const struct options *o, struct arena *arena, struct span *body);
-int join_token_build_request(const struct options *o, struct arena *arena, struct span *body);
+int cli_build_ca_request_body(const struct options *o, struct arena *arena, struct span *body);
+int cli_build_join_token_request_body(const struct options *o, struct arena *arena,
+                                      struct span *body);

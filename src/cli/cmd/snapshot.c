@@ -62,7 +62,7 @@ static int take_etcd(struct client *c, struct saving *s)
         struct pb_snapshot_response r;
         arena_reset(&arena);
         if (pb_snapshot_response_decode(message, &arena, &r) != ERR_OK)
-            status = cli_bad_response();
+            status = cli_report_malformed_response();
         else
             status = take(s, r.blob);
         if (s->size_bytes - told >= PROGRESS_BYTES) {
@@ -84,7 +84,7 @@ static const char *skip_unready_endpoints(const struct options *o)
     if (!strchr(all, ',') || endpoints_have_url_credentials(all))
         return all;
     for (const char *from = all; endpoints_next(&rest, one); from = rest) {
-        readiness_fetch_page(o, one, page);
+        endpoint_fetch_readiness_page(o, one, page);
         if (span_starts(span_text(page), SPAN("ok\n")))
             return from;
     }
@@ -224,7 +224,7 @@ int cli_etcd_hash(int argc, char **argv, int64_t revision, uint32_t *hash, int64
     pb_hash_kv_request_encode(&(struct pb_hash_kv_request){ .revision = revision }, &request);
     status = grpc_once(&o, "/etcdserverpb.Maintenance/HashKV", &request, &arena, &message);
     if (status == EXIT_DONE && pb_hash_kv_response_decode(message, &arena, &r) != ERR_OK)
-        status = cli_bad_response();
+        status = cli_report_malformed_response();
     *hash = r.hash;
     *compacted = r.compact_revision;
     buf_close(&request);

@@ -131,9 +131,10 @@ static int make_op(struct text_txn *t, const char *verb, const struct options *o
         op.request_delete_range->range_end = range_end_of(o, &key, t->arena);
         op.request_delete_range->key = key;
         op.request_delete_range->prev_kv = option_flag(o, "prev-kv");
-        int status = option_flag(o, "force")
-                         ? EXIT_DONE
-                         : reserved_keys_check_delete(t->o, op.request_delete_range, t->arena);
+        int status =
+            option_flag(o, "force")
+                ? EXIT_DONE
+                : cli_refuse_delete_of_secret_keys(t->o, op.request_delete_range, t->arena);
         if (status != EXIT_DONE)
             return status;
     }

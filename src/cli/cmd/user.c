@@ -152,7 +152,7 @@ static int user_get(const struct options *o, struct arena *arena)
     if (status != EXIT_DONE)
         return status;
     if (pb_auth_user_get_response_decode(c->answer, c->arena, &r) != ERR_OK)
-        return cli_bad_response();
+        return cli_report_malformed_response();
     auth_call_print_names(c, "roles", r.roles, r.n_roles);
     return EXIT_DONE;
 }
@@ -165,7 +165,7 @@ static int user_list(const struct options *o, struct arena *arena)
     if (status != EXIT_DONE)
         return status;
     if (pb_auth_user_list_response_decode(c->answer, c->arena, &r) != ERR_OK)
-        return cli_bad_response();
+        return cli_report_malformed_response();
     auth_call_print_names(c, "users", r.users, r.n_users);
     return EXIT_DONE;
 }

@@ -28,7 +28,7 @@ static struct span value_of(const struct object *x)
     return x ? x->value : SPAN_NONE;
 }
 
-static const char *label_of(struct run *r, const struct planned *c)
+static const char *label_of(struct run *r, const struct planned_change *c)
 {
     return directory_object_label(c->kind, c->name, &r->scratch);
 }
@@ -50,7 +50,7 @@ static enum outcome_of_write outcome_of(const struct run *r, int status)
 
 /* Writes an object that is not part of a transaction. Unversioned kinds have no conditional write,
  * so such an object is read and compared just before it is written. */
-static enum outcome_of_write write_object(struct run *r, struct planned *c, bool undo)
+static enum outcome_of_write write_object(struct run *r, struct planned_change *c, bool undo)
 {
     struct span from = value_of(undo ? c->after : c->before),
                 to = value_of(undo ? c->before : c->after);
@@ -96,7 +96,7 @@ static void note_written(struct step step, const struct jdoc *item, struct arena
     if (environment.len)
         name = ARENA_JOIN(arena, environment, SPAN("/"), name);
     for (size_t i = 0; i < step.n; i++) {
-        struct planned *c = step.changes[i];
+        struct planned_change *c = step.changes[i];
         if (span_equal(c->name, name) && span_is(jdoc_get_text(item, "kind"), c->kind->txn_kind)) {
             c->written = true;
             c->written_version = c->after ? jdoc_get_uint(item, "version", 0) : 0;
@@ -146,7 +146,7 @@ static enum outcome_of_write write_transaction(struct run *r, struct step step, 
     for (uint32_t i = 0; status == EXIT_DONE && !undo && items && i < items->n; i++)
         note_written(step, &items->items[i], &r->scratch);
     /* Print no error, because the caller retries the step in two halves. */
-    if (undo ? step.n > 1 : directory_step_may_be_too_large(r, step))
+    if (undo ? step.n > 1 : directory_plan_step_may_be_too_large(r, step))
         return outcome;
     if (undo && status == EXIT_REFUSED && repeats_refusal(r))
         return outcome;
@@ -168,7 +168,7 @@ static enum outcome_of_write write_step(struct run *r, struct step step, bool un
 /* ---- undoing ---- */
 
 /* Reads an object with its version, and tries again while the cluster does not answer. */
-static bool read_again(struct run *r, const struct planned *c, struct object *now)
+static bool read_again(struct run *r, const struct planned_change *c, struct object *now)
 {
     for (int i = 0; i < ATTEMPTS_MAX; i++) {
         if (directory_fetch_object(r, c->kind, c->name, now) == EXIT_DONE &&
@@ -185,7 +185,7 @@ static bool recover_step(struct run *r, struct step step)
 {
     bool applied = true;
     for (size_t i = 0; i < step.n; i++) {
-        struct planned *c = step.changes[i];
+        struct planned_change *c = step.changes[i];
         struct object now;
         if (!read_again(r, c, &now))
             return false;
@@ -209,7 +209,7 @@ static bool recover_step(struct run *r, struct step step)
 static bool recover_undo(struct run *r, struct step step)
 {
     for (size_t i = 0; i < step.n; i++) {
-        struct planned *c = step.changes[i];
+        struct planned_change *c = step.changes[i];
         struct object now;
         if (c->written && !read_again(r, c, &now))
             return false;
@@ -242,7 +242,7 @@ static bool undo_step(struct run *r, struct step step)
      * the refused change in a few requests. It also helps if the undo was refused as too large.
      * That is possible although the step itself fitted, because the server reads more keys to
      * delete a config than to create it. */
-    size_t cut = directory_find_step_split_point(step), half = cut ? cut : step.n / 2;
+    size_t cut = directory_find_plan_step_split_index(step), half = cut ? cut : step.n / 2;
     return undo_step(r, (struct step){ step.changes + half, step.n - half }) &&
            undo_step(r, (struct step){ step.changes, half });
 }
@@ -305,13 +305,14 @@ static int undo(struct run *r, size_t failed, enum outcome_of_write outcome)
                    : cli_error(EXIT_REFUSED, "nothing was changed");
 }
 
-static size_t report_differences(struct run *r, const struct objects *stored)
+static size_t report_differences(struct run *r, const struct directory_objects *stored)
 {
     size_t n = 0;
     for (size_t i = 0; i < r->desired.n + stored->n; i++) {
         bool in_file = i < r->desired.n;
         const struct object *x = in_file ? &r->desired.items[i] : &stored->items[i - r->desired.n];
-        const struct object *other = objects_find(in_file ? stored : &r->desired, x->kind, x->name);
+        const struct object *other =
+            directory_objects_find(in_file ? stored : &r->desired, x->kind, x->name);
         bool differs = in_file ? directory_objects_differ(r, other, x)
                                : !other && directory_objects_differ(r, x, NULL);
         if (differs && ++n <= DIRECTORY_ERRORS_MAX)
@@ -327,8 +328,8 @@ static size_t report_differences(struct run *r, const struct objects *stored)
 static int compare_again(struct run *r)
 {
     /* Keep the old list, because r->changes points into it. */
-    const struct objects first = r->current;
-    r->current = (struct objects){ 0 };
+    const struct directory_objects first = r->current;
+    r->current = (struct directory_objects){ 0 };
     bool hushed = cli_mute_errors(true);
     int status = directory_fetch_current_state(r);
     cli_mute_errors(hushed);
@@ -358,8 +359,9 @@ static int write_all(struct run *r)
         enum outcome_of_write outcome = write_step(r, r->steps.items[i], false);
         if (outcome == WRITE_DONE)
             i++;
-        else if (directory_step_may_be_too_large(r, r->steps.items[i]))
-            directory_split_step(r, i); /* Earlier steps have made this one too large. */
+        else if (directory_plan_step_may_be_too_large(r, r->steps.items[i]))
+            directory_split_plan_step_in_two(r,
+                                             i); /* Earlier steps have made this one too large. */
         else
             return undo(r, i, outcome);
     }
@@ -376,7 +378,8 @@ static const char *proposal_kind(const struct options *o)
 
 static int check_proposal(struct run *r)
 {
-    const char *obstacle = directory_why_draft_impossible(r, option_flag(&r->options, "rollout"));
+    const char *obstacle =
+        directory_explain_why_draft_is_impossible(r, option_flag(&r->options, "rollout"));
     return obstacle
                ? cli_error(EXIT_REFUSED, "%s; split the change into separate applies", obstacle)
                : EXIT_DONE;
@@ -513,7 +516,7 @@ static int apply(struct run *r)
         status = check_proposal(r);
     r->keeps_steps = proposal || jdoc_get_bool(r->saved_plan, "atomic");
     if (status == EXIT_DONE)
-        status = directory_print_server_error(r, directory_dry_run_steps(r, proposal != NULL));
+        status = directory_print_server_error(r, directory_dry_run_plan_steps(r, proposal != NULL));
     if (status == EXIT_DONE)
         status = check_saved_plan(r, find_new_reach);
     if (status != EXIT_DONE)
@@ -549,10 +552,10 @@ static void advise(struct run *r)
 int directory_apply(const struct options *o, struct arena *arena)
 {
     struct run r;
-    directory_open(&r, o, arena);
+    directory_init_command_state(&r, o, arena);
     int status = apply(&r);
     if (status == EXIT_REFUSED)
         advise(&r);
-    directory_close(&r);
+    directory_free_command_state(&r);
     return status;
 }

@@ -56,7 +56,7 @@ int directory_send_request(struct run *r, const char *method, const char *path, 
     r->error_code =
         status == EXIT_DONE ? SPAN_NONE : arena_copy(r->arena, jdoc_get_text(*out, "code"));
     if (status == EXIT_DONE && !*out && r->http_status != 204)
-        status = cli_bad_response();
+        status = cli_report_malformed_response();
     r->uncertain = r->client && client_write_is_uncertain(r->client, status);
     if (status == EXIT_UNREACHABLE)
         directory_disconnect(r);
@@ -102,11 +102,11 @@ static bool selects(struct selection s, struct span name)
     return s.is_prefix ? span_starts(name, s.name) : span_equal(name, s.name);
 }
 
-static void add(struct run *r, struct objects *out, struct object x)
+static void add(struct run *r, struct directory_objects *out, struct object x)
 {
     x.name = arena_copy(r->arena, x.name);
     x.value = arena_copy(r->arena, x.value);
-    objects_add(out, x);
+    directory_objects_add(out, x);
 }
 
 /* ---- kinds that are stored as keys ----
@@ -115,7 +115,7 @@ static void add(struct run *r, struct objects *out, struct object x)
  * finds the flags of an environment that has no configs. */
 
 static void add_stored(struct run *r, const struct kind *kind, const struct pb_key_value *kv,
-                       struct objects *out)
+                       struct directory_objects *out)
 {
     const struct jdoc text = { .type = JDOC_STRING, .text = kv->value };
     const struct jdoc *value =
@@ -160,7 +160,7 @@ static int call_range(struct run *r, const struct pb_range_request *m,
     return status;
 }
 
-int directory_fetch_stored_objects(struct run *r, struct selection s, struct objects *out)
+int directory_fetch_stored_objects(struct run *r, struct selection s, struct directory_objects *out)
 {
     struct span root = span_text(s.kind->stored);
     struct pb_range_request m = { .key = ARENA_JOIN(r->arena, root, s.name),
@@ -200,7 +200,7 @@ int directory_delete_raw_key(struct run *r, const struct kind *kind, struct span
 /* ---- configs ---- */
 
 static int add_config(struct run *r, struct span environment, const struct jdoc *item,
-                      struct objects *out)
+                      struct directory_objects *out)
 {
     const struct jdoc *value = jdoc_get(item, "value");
     if (!value)
@@ -226,7 +226,7 @@ static void begin_config_path(struct buf *path, const struct span *key, struct s
 }
 
 static int list_configs(struct run *r, struct span environment, struct span prefix,
-                        struct objects *out)
+                        struct directory_objects *out)
 {
     const char *token = NULL;
     for (int64_t limit = CONFIG_PAGE_ITEMS;;) {
@@ -253,7 +253,7 @@ static int list_configs(struct run *r, struct span environment, struct span pref
 }
 
 /* Lists the environments, including those that have configs but were never declared. */
-static int list_environments(struct run *r, struct objects *out)
+static int list_environments(struct run *r, struct directory_objects *out)
 {
     const struct jdoc *answer, *items = NULL;
     int status = directory_print_server_error(r, get_path(r, "/v1/environments", &answer));
@@ -271,10 +271,10 @@ static int list_environments(struct run *r, struct objects *out)
     return status;
 }
 
-int directory_fetch_configs(struct run *r, struct selection s, struct objects *out)
+int directory_fetch_configs(struct run *r, struct selection s, struct directory_objects *out)
 {
     struct span environment, key = directory_split_env_and_name(s.kind, s.name, &environment);
-    struct objects all = { 0 };
+    struct directory_objects all = { 0 };
     const struct jdoc *item;
     struct buf path;
     int status;
@@ -300,16 +300,16 @@ void directory_fetch_environments(struct run *r)
     bool hushed = cli_mute_errors(true);
     r->knows_environments = list_environments(r, &r->environments) == EXIT_DONE;
     cli_mute_errors(hushed);
-    objects_sort(&r->environments);
+    directory_objects_sort(&r->environments);
 }
 
 /* ---- roles and quotas ---- */
 
-static int add_role(struct run *r, const struct jdoc *role, struct objects *out)
+static int add_role(struct run *r, const struct jdoc *role, struct directory_objects *out)
 {
     struct object x = { .kind = KIND(ROLE), .name = jdoc_get_text(role, "name") };
     const struct jdoc *permissions = jdoc_get(role, "permissions");
-    struct defect defect = { 0 };
+    struct directory_error defect = { 0 };
     struct arena arena;
     int status = EXIT_DONE;
     if (span_is(x.name, "root")) /* The role root has no settings to manage. */
@@ -331,7 +331,7 @@ static int add_role(struct run *r, const struct jdoc *role, struct objects *out)
     return status;
 }
 
-int directory_fetch_roles(struct run *r, struct selection s, struct objects *out)
+int directory_fetch_roles(struct run *r, struct selection s, struct directory_objects *out)
 {
     const char *path =
         s.is_prefix ? "/v1/roles" : directory_object_url_path(s.kind, s.name, &r->scratch);
@@ -348,7 +348,7 @@ int directory_fetch_roles(struct run *r, struct selection s, struct objects *out
     return status;
 }
 
-int directory_fetch_quotas(struct run *r, struct selection s, struct objects *out)
+int directory_fetch_quotas(struct run *r, struct selection s, struct directory_objects *out)
 {
     const struct jdoc *answer, *quotas = NULL;
     int status = directory_print_server_error(r, get_path(r, "/v1/quotas", &answer));
@@ -378,13 +378,14 @@ static void add_rolling(struct run *r, const struct jdoc *rollout)
         return;
     for (uint32_t i = 0; changes && i < changes->n; i++) {
         const struct jdoc *c = &changes->items[i];
-        struct rolling x = { .kind = span_is(jdoc_get_text(c, "kind"), "flag") ? KIND(FLAG)
-                                                                               : KIND(CONFIG),
-                             .name = ARENA_JOIN(r->arena, jdoc_get_text(c, "environment"),
-                                                SPAN("/"), jdoc_get_text(c, "key")),
-                             .rollout = jdoc_get_uint(rollout, "id", 0) };
+        struct object_in_rollout x = { .kind = span_is(jdoc_get_text(c, "kind"), "flag")
+                                                   ? KIND(FLAG)
+                                                   : KIND(CONFIG),
+                                       .name = ARENA_JOIN(r->arena, jdoc_get_text(c, "environment"),
+                                                          SPAN("/"), jdoc_get_text(c, "key")),
+                                       .rollout = jdoc_get_uint(rollout, "id", 0) };
         if (directory_manages_object(r, x.kind, x.name) ||
-            objects_find(&r->desired, x.kind, x.name))
+            directory_objects_find(&r->desired, x.kind, x.name))
             VEC_PUSH(&r->rolling, &cli_heap, x);
     }
 }
@@ -429,7 +430,7 @@ int directory_fetch_cluster_id(struct run *r)
 static int read_selected(struct run *r, const struct object *x, bool is_prefix)
 {
     int status = x->kind->read(r, (struct selection){ x->kind, x->name, is_prefix }, &r->current);
-    struct defect defect = { 0 };
+    struct directory_error defect = { 0 };
     /* If the server refused the read, validate the object locally, because the cause may be an
      * invalid name in the user's file. */
     if (status == EXIT_REFUSED && x->file)
@@ -458,7 +459,7 @@ static int check_encoding(struct run *r, size_t i)
     bool valid = utf8_valid(x->name);
     if (valid && x->name.len && memmem(x->name.data, x->name.len, "\xef\xbf\xbd", 3)) {
         status = directory_fetch_object(r, x->kind, x->name, &stored);
-        valid = stored.value.len && !(i && object_compare(x - 1, x) == 0);
+        valid = stored.value.len && !(i && directory_object_compare(x - 1, x) == 0);
     }
     return status == EXIT_DONE && !valid
                ? cli_error(EXIT_REFUSED,
@@ -477,7 +478,7 @@ int directory_fetch_current_state(struct run *r)
     for (size_t i = 0; status == EXIT_DONE && i < r->desired.n; i++)
         if (!directory_manages_object(r, r->desired.items[i].kind, r->desired.items[i].name))
             status = read_selected(r, &r->desired.items[i], false);
-    objects_sort(&r->current);
+    directory_objects_sort(&r->current);
     for (size_t i = 0; status == EXIT_DONE && i < r->current.n; i++)
         status = check_encoding(r, i);
     return status;
@@ -486,7 +487,7 @@ int directory_fetch_current_state(struct run *r)
 int directory_fetch_object(struct run *r, const struct kind *kind, struct span name,
                            struct object *out)
 {
-    struct objects found = { 0 };
+    struct directory_objects found = { 0 };
     int status = kind->read(r, (struct selection){ kind, name, false }, &found);
     *out = found.n ? found.items[0] : (struct object){ .kind = kind, .name = name };
     VEC_CLOSE(&found, &cli_heap);
@@ -496,7 +497,7 @@ int directory_fetch_object(struct run *r, const struct kind *kind, struct span n
 const struct object *directory_fetch_object_cached(struct run *r, const struct kind *kind,
                                                    struct span name)
 {
-    const struct object *known = objects_find(&r->others, kind, name);
+    const struct object *known = directory_objects_find(&r->others, kind, name);
     struct object x;
     if (known || !r->client)
         return known;
@@ -505,9 +506,9 @@ const struct object *directory_fetch_object_cached(struct run *r, const struct k
     if (directory_fetch_object(r, kind, name, &x) != EXIT_DONE)
         x.revision = -1;
     cli_mute_errors(hushed);
-    objects_add(&r->others, x);
+    directory_objects_add(&r->others, x);
     struct object *at = &r->others.items[r->others.n - 1];
-    for (; at > r->others.items && object_compare(at - 1, &x) > 0; at--)
+    for (; at > r->others.items && directory_object_compare(at - 1, &x) > 0; at--)
         at[0] = at[-1];
     *at = x;
     return at;

@@ -32,19 +32,19 @@ struct object {
     int64_t revision;
     const struct source_file *file; /* NULL if the object was read from the cluster */
     const struct jdoc *node;        /* the object's parsed value in its source file */
-    struct planned *change;         /* NULL if the directory and the cluster agree */
+    struct planned_change *change;  /* NULL if the directory and the cluster agree */
     struct schema *compiled;        /* for a schema: its compiled form, built on first use */
 };
 
-/* A list of objects. Before any lookup it must be sorted with objects_sort, by kind and then by
- * name. */
-struct objects {
+/* A list of objects. Before any lookup it must be sorted with directory_objects_sort, by kind and
+ * then by name. */
+struct directory_objects {
     struct object *items;
     size_t n, cap;
 };
 
 /* A validation error. Its JSON Pointer is relative to the object's value. */
-struct defect {
+struct directory_error {
     const char *message;
     struct span pointer;
 };
@@ -82,11 +82,12 @@ struct kind {
     bool versioned;        /* a write can be made conditional on the object's version */
     bool rolls_out;
     /* Appends all selected objects from the cluster. Fails instead of returning a partial list. */
-    int (*read)(struct run *r, struct selection s, struct objects *out);
+    int (*read)(struct run *r, struct selection s, struct directory_objects *out);
     /* Converts a value from a file to its normal form, or sets *defect. If this pointer is NULL,
      * values are used unchanged. */
-    struct span (*normalize)(const struct jdoc *value, struct arena *arena, struct defect *defect);
-    void (*check)(const struct object *x, struct arena *arena, struct defect *defect);
+    struct span (*normalize)(const struct jdoc *value, struct arena *arena,
+                             struct directory_error *defect);
+    void (*check)(const struct object *x, struct arena *arena, struct directory_error *defect);
 };
 
 enum {
@@ -121,7 +122,7 @@ struct reaches {
     size_t n, cap;
 };
 
-struct planned {
+struct planned_change {
     const struct kind *kind;
     struct span name;
     struct object *before, *after; /* `before` is NULL for a creation, `after` for a deletion */
@@ -142,12 +143,12 @@ struct planned {
 /* One request of an apply: a transaction, or the write of one object that /v1/txn does not
  * support. */
 struct step {
-    struct planned **changes;
+    struct planned_change **changes;
     size_t n;
 };
 
 /* An object that an active rollout is changing. Its stored value is still the old one. */
-struct rolling {
+struct object_in_rollout {
     const struct kind *kind;
     struct span name;
     int64_t rollout;
@@ -164,18 +165,18 @@ struct run {
     VEC(const char *) warnings;
     struct span messages; /* the lines on standard error that explain a refused plan */
 
-    struct objects desired, current;
-    struct objects owned_names, owned_prefixes;
+    struct directory_objects desired, current;
+    struct directory_objects owned_names, owned_prefixes;
     /* The cluster's environments, if references need them and the caller can list them all. */
-    struct objects environments;
+    struct directory_objects environments;
     bool knows_environments;
     /* Objects outside the directory that its objects refer to. One that does not exist has an empty
      * value, and one that could not be read has the revision -1. */
-    struct objects others;
-    struct objects
+    struct directory_objects others;
+    struct directory_objects
         schemas; /* All of the cluster's schemas; read only if the apply has several steps. */
     /* The directory's objects (owned or defined by it) that an active rollout is changing. */
-    VEC(struct rolling) rolling;
+    VEC(struct object_in_rollout) rolling;
     /* The path of an empty file, field or folder in the directory, or NULL. */
     const char *empty_path;
 
@@ -186,7 +187,7 @@ struct run {
 
     const struct jdoc *saved_plan; /* the file given to apply --plan, or NULL */
     struct span change_log, cluster_id;
-    VEC(struct planned *) changes;
+    VEC(struct planned_change *) changes;
     VEC(struct step) steps;
     /* Transactions must not be split, for example because the plan was shown as atomic. */
     bool keeps_steps;
@@ -200,12 +201,13 @@ struct run {
 
 /* ---- object.c ---- */
 
-void directory_open(struct run *r, const struct options *o, struct arena *arena);
-void directory_close(struct run *r);
-void objects_add(struct objects *list, struct object x);
-void objects_sort(struct objects *list);
-int object_compare(const struct object *a, const struct object *b);
-struct object *objects_find(const struct objects *list, const struct kind *kind, struct span name);
+void directory_init_command_state(struct run *r, const struct options *o, struct arena *arena);
+void directory_free_command_state(struct run *r);
+void directory_objects_add(struct directory_objects *list, struct object x);
+void directory_objects_sort(struct directory_objects *list);
+int directory_object_compare(const struct object *a, const struct object *b);
+struct object *directory_objects_find(const struct directory_objects *list, const struct kind *kind,
+                                      struct span name);
 void directory_add_managed_scope(struct run *r, struct selection s);
 void directory_finalize_managed_scopes(struct run *r);
 bool directory_manages_object(const struct run *r, const struct kind *kind, struct span name);
@@ -225,7 +227,7 @@ const struct kind *directory_find_object_kind(struct span section);
  * which values are compared. The type is NULL if the value implies it. */
 struct span directory_normalize_config(const struct jdoc *value, struct span type,
                                        struct arena *arena);
-struct span directory_config_value_and_type(struct span normal, const char **type);
+struct span directory_split_config_value_and_type(struct span normal, const char **type);
 struct span directory_encode_quota_limits(const struct jdoc *quota, struct arena *arena);
 /* Writes an item of /v1/txn. An empty value deletes, and a negative version is left out. */
 void directory_write_txn_item(struct jsonw *w, const struct kind *kind, struct span name,
@@ -237,19 +239,20 @@ struct span directory_build_put_body(const struct kind *kind, struct span value,
 struct rest_call;
 /* Parses a PUT as the server would. Returns NULL and sets the defect if it is invalid. */
 const struct rest_call *directory_parse_put_request(const char *path, struct span body,
-                                                    struct arena *arena, struct defect *defect);
+                                                    struct arena *arena,
+                                                    struct directory_error *defect);
 
 /* ---- role.c ---- */
 
 struct span directory_normalize_role(const struct jdoc *value, struct arena *arena,
-                                     struct defect *defect);
+                                     struct directory_error *defect);
 
 /* ---- files.c ---- */
 
 int directory_load(struct run *r, const char *path);
 /* True for hidden files and documentation, which a directory may contain. */
 bool directory_is_ignored_file(const char *file_name);
-void directory_report_error(struct run *r, const struct object *x, struct defect defect);
+void directory_report_error(struct run *r, const struct object *x, struct directory_error defect);
 void directory_warn(struct run *r, const char *message); /* Copies the message into r->warnings. */
 /* EXIT_USAGE if any error was reported */
 int directory_exit_status_for_errors(const struct run *r);
@@ -264,13 +267,14 @@ int directory_send_request(struct run *r, const char *method, const char *path, 
 int directory_print_server_error(struct run *r, int status); /* returns `status` unchanged */
 void directory_disconnect(struct run *r);
 void directory_sleep_before_retry(void); /* waits before a request is retried */
-int directory_fetch_stored_objects(struct run *r, struct selection s, struct objects *out);
+int directory_fetch_stored_objects(struct run *r, struct selection s,
+                                   struct directory_objects *out);
 /* Deletes the object's store key through etcd's API. This avoids the side effects of the normal
  * delete route for that kind of object. */
 int directory_delete_raw_key(struct run *r, const struct kind *kind, struct span name);
-int directory_fetch_configs(struct run *r, struct selection s, struct objects *out);
-int directory_fetch_roles(struct run *r, struct selection s, struct objects *out);
-int directory_fetch_quotas(struct run *r, struct selection s, struct objects *out);
+int directory_fetch_configs(struct run *r, struct selection s, struct directory_objects *out);
+int directory_fetch_roles(struct run *r, struct selection s, struct directory_objects *out);
+int directory_fetch_quotas(struct run *r, struct selection s, struct directory_objects *out);
 /* Reads the cluster's objects that the directory owns or defines into r->current. */
 int directory_fetch_current_state(struct run *r);
 void directory_fetch_environments(struct run *r);
@@ -300,16 +304,17 @@ void directory_validate_changes(struct run *r);
 /* ---- schemas.c ---- */
 
 /* Validates a config against a schema. The result's message is NULL if the config is valid. */
-struct defect directory_find_schema_violation(struct object *schema, const struct kv_put *config,
-                                              struct arena *arena);
+struct directory_error directory_find_schema_violation(struct object *schema,
+                                                       const struct kv_put *config,
+                                                       struct arena *arena);
 /* True if the first len bytes of a config's key can name one of its schemas: the whole key, a
  * prefix that ends in a slash, or the empty name. */
 bool directory_key_prefix_can_have_schema(struct span key, size_t len);
 void directory_fetch_schemas(struct run *r); /* fills r->schemas */
 /* Returns a bit for each schema that the config violates, before or after the apply. */
-uint32_t directory_violated_schemas_mask(struct run *r, struct span key,
-                                         const struct kv_put *config, bool after,
-                                         struct arena *arena);
+uint32_t directory_get_mask_of_violated_schemas(struct run *r, struct span key,
+                                                const struct kv_put *config, bool after,
+                                                struct arena *arena);
 /* Warns if undoing a failed apply would have to restore an old value that a schema rejects. */
 void directory_warn_if_undo_breaks_schema(struct run *r);
 /* Warns about stored configs that violate a new schema and that the apply does not change. `survey`
@@ -320,12 +325,12 @@ void directory_warn_if_values_break_schema(struct run *r, struct object *schema,
 /* ---- limits.c ---- */
 
 /* Reports a change that exceeds a limit on the number of objects, or on the nesting of quotas. */
-void directory_check_limits(struct run *r);
+void directory_check_count_and_nesting_limits(struct run *r);
 
 /* ---- permissions.c ---- */
 
 /* Warns if the caller lacks a permission that an undo of the steps needs. */
-void directory_check_undo_permissions(struct run *r);
+void directory_warn_if_undo_lacks_permission(struct run *r);
 
 /* ---- quotas.c ---- */
 
@@ -346,26 +351,26 @@ void directory_validate_feature_flags(struct run *r);
 void directory_split_plan_into_steps(struct run *r);
 /* Returns an index near the middle at which the step can be split without separating changes that
  * must share a transaction. Returns 0 if there is none. */
-size_t directory_find_step_split_point(struct step step);
+size_t directory_find_plan_step_split_index(struct step step);
 /* True if the last request may have been refused because the step is too large, and the step can be
  * split. */
-bool directory_step_may_be_too_large(const struct run *r, struct step step);
+bool directory_plan_step_may_be_too_large(const struct run *r, struct step step);
 /* Splits step i in two, unless all its changes must share a transaction. May send requests. */
-void directory_split_step(struct run *r, size_t i);
+void directory_split_plan_step_in_two(struct run *r, size_t i);
 
 /* ---- parents.c ---- */
 
 /* Refuses a plan that deletes an environment from which another one still inherits afterwards. The
  * server's dry run cannot decide this, because it sees only one step, and an earlier step may
  * delete the child. */
-int directory_check_parent_env_deletes(struct run *r);
+int directory_refuse_deleting_parent_env(struct run *r);
 /* True if the change declares an environment that others already use as their parent. Undoing it
  * then requires a forced deletion. */
-bool directory_new_env_has_children(struct run *r, const struct planned *c);
+bool directory_new_env_has_children(struct run *r, const struct planned_change *c);
 /* The configs whose references are affected by changing an environment's parent, as reported by the
  * server. */
 struct dependents {
-    struct objects configs; /* only the names are filled in, not the values */
+    struct directory_objects configs; /* only the names are filled in, not the values */
     bool needed, incomplete;
 };
 /* Adds the dependent configs that the response to a step's dry run lists. */
@@ -383,11 +388,11 @@ void directory_compute_changes(struct run *r);
 /* Loads the directory, reads the cluster, validates, and divides the changes into steps. */
 int directory_build_plan(struct run *r);
 /* Sends a dry run of each step. With as_draft, guards do not require approvals or a rollout. */
-int directory_dry_run_steps(struct run *r, bool as_draft);
+int directory_dry_run_plan_steps(struct run *r, bool as_draft);
 /* Returns why the changes cannot be one draft or one rollout, or NULL. */
-const char *directory_why_draft_impossible(struct run *r, bool rollout);
-/* Like directory_why_draft_impossible, for changes that a guard has refused, but adds advice. For a
- * rollout, it also sends a dry run to the server. */
+const char *directory_explain_why_draft_is_impossible(struct run *r, bool rollout);
+/* Like directory_explain_why_draft_is_impossible, for changes that a guard has refused, but adds
+ * advice. For a rollout, it also sends a dry run to the server. */
 const char *directory_advise_if_draft_impossible(struct run *r, bool rollout);
 /* If the step exceeded a quota, prints what the step writes, because the server's error does not
  * include that. */
@@ -398,11 +403,12 @@ const char *directory_add_write_query_params(struct run *r, const char *path);
 struct span directory_build_txn_body(struct run *r, struct step step, bool undo);
 /* Like directory_build_txn_body, with a title added. */
 struct span directory_build_draft_body(struct run *r, struct step step);
-struct span directory_hash_objects(const struct objects *list, struct arena *arena);
+struct span directory_hash_objects(const struct directory_objects *list, struct arena *arena);
 
 /* ---- print.c ---- */
 
-const char *directory_describe_active_rollout(const struct rolling *x, struct arena *arena);
+const char *directory_describe_active_rollout(const struct object_in_rollout *x,
+                                              struct arena *arena);
 void directory_print_plan_text(struct run *r, bool valid);
 void directory_print_plan_markdown(struct run *r, bool valid);
 /* Prints the errors of an invalid directory, for which there is no plan. */

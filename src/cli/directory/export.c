@@ -138,7 +138,7 @@ static void write_file_name(struct span name, struct buf *out)
     char stem[8] = "";
     snprintf(stem, sizeof(stem), "%.*s", SPAN_ARG(name));
     stem[strcspn(stem, ".0123456789")] = 0;
-    bool is_device = word_is_listed("con prn aux nul com lpt", stem);
+    bool is_device = space_separated_list_contains("con prn aux nul com lpt", stem);
     for (size_t i = 0; i < name.len; i++) {
         uint8_t c = name.data[i];
         bool plain = (c >= 'a' && c <= 'z') || (c && strchr("0123456789_-.", c));
@@ -218,7 +218,7 @@ static int write_objects(struct run *r, const char *folder)
  * name or prefix for each kind. */
 static int write_manifest(struct run *r, const char *folder)
 {
-    const struct objects *lists[] = { &r->owned_names, &r->owned_prefixes };
+    const struct directory_objects *lists[] = { &r->owned_names, &r->owned_prefixes };
     struct buf b;
     buf_open(&b, &cli_heap);
     buf_text(&b, "# confman apply deletes the objects that match these names and are in no file.\n"
@@ -258,7 +258,7 @@ static int check_environment(struct run *r)
         return EXIT_DONE;
     directory_fetch_environments(r);
     if (!r->knows_environments ||
-        objects_find(&r->environments, KIND(ENVIRONMENT), span_text(name)))
+        directory_objects_find(&r->environments, KIND(ENVIRONMENT), span_text(name)))
         return EXIT_DONE;
     return cli_error(EXIT_REFUSED, "environment %s not found; see confman environment list", name);
 }
@@ -268,7 +268,7 @@ int directory_export(const struct options *o, struct arena *arena)
 {
     const char *folder = option_text(o, "dir");
     struct run r;
-    directory_open(&r, o, arena);
+    directory_init_command_state(&r, o, arena);
     int status = select_objects(&r);
     if (status == EXIT_DONE)
         status = check_empty(folder);
@@ -288,6 +288,6 @@ int directory_export(const struct options *o, struct arena *arena)
         printf("{\"objects\":%zu}\n", r.current.n);
     else if (status == EXIT_DONE)
         printf("Exported to %s. Objects: %zu\n", terminal_escape(folder), r.current.n);
-    directory_close(&r);
+    directory_free_command_state(&r);
     return status;
 }

@@ -52,12 +52,12 @@ static void refuse_path(struct run *r, const char *path, const char *message)
         cli_error(EXIT_USAGE, "%s: %s", path, message);
 }
 
-void directory_report_error(struct run *r, const struct object *x, struct defect defect)
+void directory_report_error(struct run *r, const struct object *x, struct directory_error defect)
 {
     const char *end = defect.message[0] == '/' ? strstr(defect.message, ": ") : NULL;
     if (end && !defect.pointer.len) /* Some parsers put the JSON pointer in front of the message. */
-        defect =
-            (struct defect){ end + 2, span_of(defect.message, (size_t)(end - defect.message)) };
+        defect = (struct directory_error){ end + 2, span_of(defect.message,
+                                                            (size_t)(end - defect.message)) };
     const char *message = arena_format(
         &r->scratch, "%s: %.*s%s%s", directory_object_label(x->kind, x->name, &r->scratch),
         SPAN_ARG(defect.pointer), defect.pointer.len ? ": " : "", defect.message);
@@ -127,14 +127,14 @@ static void add_object(struct loader *l, const struct kind *kind, struct span na
 {
     struct run *r = l->run;
     struct object x = { .kind = kind, .name = name, .file = l->file, .node = node };
-    struct defect defect = { 0 };
+    struct directory_error defect = { 0 };
     arena_reset(&r->scratch);
     x.value = arena_copy(r->arena, kind->normalize ? kind->normalize(node, &r->scratch, &defect)
                                                    : jdoc_serialize(node, &r->scratch));
     if (defect.message)
         directory_report_error(r, &x, defect);
     else
-        objects_add(&r->desired, x);
+        directory_objects_add(&r->desired, x);
 }
 
 static void read_section(struct loader *l, const struct kind *kind, const struct jdoc *section)
@@ -243,7 +243,7 @@ static bool has_extension(const char *name, const char *extension)
 bool directory_is_ignored_file(const char *file_name)
 {
     return file_name[0] == '.' || has_extension(file_name, "md") ||
-           word_is_listed("README LICENSE CODEOWNERS OWNERS", file_name);
+           space_separated_list_contains("README LICENSE CODEOWNERS OWNERS", file_name);
 }
 
 static void read_file(struct loader *l, const char *path, bool is_manifest)
@@ -277,7 +277,9 @@ static void read_entry(struct loader *l, const char *folder, const char *name, i
     if (stat(path, &target) != 0 || lstat(path, &link) != 0)
         refuse_path(l->run, path, strerror(errno));
     else if (S_ISREG(target.st_mode))
-        read_file(l, path, !depth && word_is_listed("confman.yaml confman.yml confman.json", name));
+        read_file(l, path,
+                  !depth &&
+                      space_separated_list_contains("confman.yaml confman.yml confman.json", name));
     else if (!S_ISDIR(link.st_mode))
         refuse_path(l->run, path, "is not a file, a link to a file, or a folder; remove it");
     else if (depth == DIRECTORY_DEPTH_MAX)
@@ -327,15 +329,15 @@ int directory_load(struct run *r, const char *path)
                          path);
     read_folder(&l, path, 0);
     directory_finalize_managed_scopes(r);
-    objects_sort(&r->desired);
+    directory_objects_sort(&r->desired);
     for (size_t i = 1; i < r->desired.n; i++) {
         const struct object *x = &r->desired.items[i];
         arena_reset(&r->scratch);
-        if (object_compare(x - 1, x) == 0)
-            directory_report_error(
-                r, x,
-                (struct defect){ .message = arena_format(&r->scratch, "is also defined in %s",
-                                                         x[-1].file->path) });
+        if (directory_object_compare(x - 1, x) == 0)
+            directory_report_error(r, x,
+                                   (struct directory_error){
+                                       .message = arena_format(&r->scratch, "is also defined in %s",
+                                                               x[-1].file->path) });
     }
     return directory_exit_status_for_errors(r);
 }

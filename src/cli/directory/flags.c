@@ -28,11 +28,11 @@ struct target {
 static struct span find_value(struct view *v, const struct kind *kind, struct span name)
 {
     const struct run *r = v->run;
-    const struct object *x = objects_find(&r->desired, kind, name);
+    const struct object *x = directory_objects_find(&r->desired, kind, name);
     if (x || directory_manages_object(r, kind, name)) {
-        x = v->after ? x : objects_find(&r->current, kind, name);
-    } else if (kind == KIND(ENVIRONMENT) && objects_find(&r->environments, kind, name)) {
-        x = objects_find(&r->environments, kind, name);
+        x = v->after ? x : directory_objects_find(&r->current, kind, name);
+    } else if (kind == KIND(ENVIRONMENT) && directory_objects_find(&r->environments, kind, name)) {
+        x = directory_objects_find(&r->environments, kind, name);
     } else {
         x = directory_fetch_object_cached(v->run, kind, name);
         v->uncertain |= !x || x->revision < 0;
@@ -89,14 +89,14 @@ static bool has_target(struct view *v, struct span at, struct target t)
  * evaluates an inherited flag with its own rules and flags. */
 static bool is_provided(struct view *v, struct span at, struct target t, int depth)
 {
-    const struct objects *lists[] = { &v->run->desired, &v->run->environments };
+    const struct directory_objects *lists[] = { &v->run->desired, &v->run->environments };
     bool has_child = false;
     if (has_target(v, at, t))
         return true;
     for (size_t k = 0; k < 2 && depth < ENVIRONMENT_LEVELS_MAX; k++)
         for (size_t i = 0; i < lists[k]->n && lists[k]->items[i].kind == KIND(ENVIRONMENT); i++) {
             struct span child = lists[k]->items[i].name;
-            if ((k && objects_find(lists[0], KIND(ENVIRONMENT), child)) ||
+            if ((k && directory_objects_find(lists[0], KIND(ENVIRONMENT), child)) ||
                 !span_equal(find_parent(v, child), at))
                 continue;
             if (!is_provided(v, child, t, depth + 1))
@@ -144,7 +144,8 @@ static void check_target(struct view *v, const struct object *x, const struct jd
     }
     buf_open(&pointer, &cli_heap);
     jdoc_pointer(node, &pointer);
-    directory_report_error(r, x, (struct defect){ missing, arena_take(v->arena, &pointer) });
+    directory_report_error(r, x,
+                           (struct directory_error){ missing, arena_take(v->arena, &pointer) });
 }
 
 /* ---- one flag ---- */
@@ -190,8 +191,8 @@ static void check_flag(struct view *v, const struct object *x)
     if (x->change && is_too_deep(v, environment, flag, 0))
         directory_report_error(
             v->run, x,
-            (struct defect){ "they form a cycle, or a chain of more than 8 flags",
-                             SPAN("/prerequisites") });
+            (struct directory_error){ "they form a cycle, or a chain of more than 8 flags",
+                                      SPAN("/prerequisites") });
 }
 
 /* ---- all flags ---- */
@@ -199,7 +200,7 @@ static void check_flag(struct view *v, const struct object *x)
 /* True if the change could break other flags, because it changes or deletes an environment or
  * removes a flag's variant. The server does not check those cases. It only refuses to delete a flag
  * or shared rule that other flags depend on. */
-static bool may_break_others(const struct planned *c, struct arena *arena)
+static bool may_break_others(const struct planned_change *c, struct arena *arena)
 {
     if (c->kind != KIND(FLAG) || !c->before || !c->after)
         return c->kind == KIND(ENVIRONMENT) && c->before;
@@ -216,7 +217,7 @@ static bool may_break_others(const struct planned *c, struct arena *arena)
 static void check_other_flags(struct view *v)
 {
     struct run *r = v->run;
-    struct objects all = { 0 };
+    struct directory_objects all = { 0 };
     bool hushed = cli_mute_errors(true);
     int status =
         directory_fetch_stored_objects(r, (struct selection){ KIND(FLAG), SPAN_NONE, true }, &all);
@@ -225,7 +226,7 @@ static void check_other_flags(struct view *v)
         directory_warn(r, "flags outside the directory could not be read, so their shared rules "
                           "and prerequisites were not checked");
     for (size_t i = 0; i < all.n; i++)
-        if (!objects_find(&r->current, KIND(FLAG), all.items[i].name))
+        if (!directory_objects_find(&r->current, KIND(FLAG), all.items[i].name))
             check_flag(v, &all.items[i]);
     VEC_CLOSE(&all, &cli_heap);
 }
@@ -237,7 +238,7 @@ void directory_validate_feature_flags(struct run *r)
     bool concerned = false, others = false;
     arena_open(&arena, &cli_heap);
     for (size_t i = 0; i < r->changes.n; i++) {
-        const struct planned *c = r->changes.items[i];
+        const struct planned_change *c = r->changes.items[i];
         concerned |= c->kind->txn_kind && c->kind != KIND(CONFIG);
         others = others || may_break_others(c, &arena);
         arena_reset(&arena);

@@ -25,7 +25,8 @@ void directory_write_txn_item(struct jsonw *w, const struct kind *kind, struct s
         jsonw_put_string(w, "op", "delete");
     else
         jsonw_put_raw(w, "value",
-                      kind == KIND(CONFIG) ? directory_config_value_and_type(value, &type) : value);
+                      kind == KIND(CONFIG) ? directory_split_config_value_and_type(value, &type)
+                                           : value);
     jsonw_put_string_if_set(w, "type", type);
     if (version >= 0)
         jsonw_put_number(w, "if_version", version);
@@ -58,7 +59,8 @@ struct span directory_build_put_body(const struct kind *kind, struct span value,
 }
 
 const struct rest_call *directory_parse_put_request(const char *path, struct span body,
-                                                    struct arena *arena, struct defect *defect)
+                                                    struct arena *arena,
+                                                    struct directory_error *defect)
 {
     struct http_request *http = ARENA_NEW(arena, struct http_request);
     struct rest_call *call = ARENA_NEW(arena, struct rest_call);
@@ -91,7 +93,7 @@ struct span directory_normalize_config(const struct jdoc *value, struct span typ
     return ambiguous ? ARENA_JOIN(arena, SPAN("{\"$json\":"), text, SPAN("}")) : text;
 }
 
-struct span directory_config_value_and_type(struct span normal, const char **type)
+struct span directory_split_config_value_and_type(struct span normal, const char **type)
 {
     *type = span_starts(normal, SPAN("{\"$bytes\":"))  ? "bytes"
             : span_starts(normal, SPAN("{\"$json\":")) ? "json"
@@ -101,7 +103,7 @@ struct span directory_config_value_and_type(struct span normal, const char **typ
 }
 
 static struct span normalize_config(const struct jdoc *value, struct arena *arena,
-                                    struct defect *defect)
+                                    struct directory_error *defect)
 {
     struct buf b;
     if (value->type != JDOC_OBJECT || value->n != 1 || !is_type_marker(value->items[0].name))
@@ -125,7 +127,7 @@ static struct span normalize_config(const struct jdoc *value, struct arena *aren
 /* ---- the other kinds ---- */
 
 static struct span normalize_environment(const struct jdoc *value, struct arena *arena,
-                                         struct defect *defect)
+                                         struct directory_error *defect)
 {
     for (uint32_t i = 0; value->type == JDOC_OBJECT && i < value->n; i++)
         if (!span_is(value->items[i].name, "parent"))
@@ -149,14 +151,15 @@ struct span directory_encode_quota_limits(const struct jdoc *quota, struct arena
 }
 
 static struct span normalize_quota(const struct jdoc *value, struct arena *arena,
-                                   struct defect *defect)
+                                   struct directory_error *defect)
 {
     (void)directory_parse_put_request("/v1/quotas/prefix/p", jdoc_serialize(value, arena), arena,
                                       defect);
     return directory_encode_quota_limits(value, arena);
 }
 
-static void check_txn_item(const struct object *x, struct arena *arena, struct defect *defect)
+static void check_txn_item(const struct object *x, struct arena *arena,
+                           struct directory_error *defect)
 {
     struct change_set *set = ARENA_NEW(arena, struct change_set);
     struct buf b;
@@ -176,13 +179,14 @@ static void check_txn_item(const struct object *x, struct arena *arena, struct d
                                       : NULL;
 }
 
-static void check_put(const struct object *x, struct arena *arena, struct defect *defect)
+static void check_put(const struct object *x, struct arena *arena, struct directory_error *defect)
 {
     (void)directory_parse_put_request(directory_object_url_path(x->kind, x->name, arena), x->value,
                                       arena, defect);
 }
 
-static void check_schema(const struct object *x, struct arena *arena, struct defect *defect)
+static void check_schema(const struct object *x, struct arena *arena,
+                         struct directory_error *defect)
 {
     struct schema_report report = { .arena = arena };
     struct schema *compiled = NULL;
@@ -191,14 +195,14 @@ static void check_schema(const struct object *x, struct arena *arena, struct def
         schema_free(compiled);
         check_put(x, arena, defect);
     } else if (report.n) {
-        *defect =
-            (struct defect){ arena_text(arena, report.items[0].message), report.items[0].pointer };
+        *defect = (struct directory_error){ arena_text(arena, report.items[0].message),
+                                            report.items[0].pointer };
     } else {
         defect->message = err_native_text(e);
     }
 }
 
-static void check_guard(const struct object *x, struct arena *arena, struct defect *defect)
+static void check_guard(const struct object *x, struct arena *arena, struct directory_error *defect)
 {
     defect->message = guard_text_validation_error(x->value, arena, &defect->pointer);
     if (!defect->message)
@@ -215,7 +219,8 @@ static bool is_policy_name(struct span name)
     return name.len && name.len <= 128 && !span_is(name, "root");
 }
 
-static void check_policy(const struct object *x, struct arena *arena, struct defect *defect)
+static void check_policy(const struct object *x, struct arena *arena,
+                         struct directory_error *defect)
 {
     const struct jdoc *text = directory_parse_json(x->value, arena);
     char *why = arena_alloc(arena, POLICY_WHY_MAX);

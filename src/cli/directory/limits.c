@@ -14,7 +14,7 @@ static bool adds(const struct run *r, const struct kind *kind)
 
 /* Appends the cluster's objects of a kind. If they cannot be listed, appends only those that were
  * read earlier. */
-static void read_existing(struct run *r, const struct kind *kind, struct objects *out)
+static void read_existing(struct run *r, const struct kind *kind, struct directory_objects *out)
 {
     size_t n = out->n;
     bool hushed = cli_mute_errors(true);
@@ -26,7 +26,7 @@ static void read_existing(struct run *r, const struct kind *kind, struct objects
     out->n = n;
     for (size_t i = 0; i < r->current.n; i++)
         if (r->current.items[i].kind == kind)
-            objects_add(out, r->current.items[i]);
+            directory_objects_add(out, r->current.items[i]);
 }
 
 /* Checks the number of objects against `max` after each step. Without a server connection there are
@@ -34,7 +34,7 @@ static void read_existing(struct run *r, const struct kind *kind, struct objects
 static void check_count(struct run *r, const struct kind *kind, size_t max)
 {
     const struct step all = { r->changes.items, r->changes.n };
-    struct objects existing = { 0 };
+    struct directory_objects existing = { 0 };
     if (!adds(r, kind))
         return;
     read_existing(r, kind, &existing);
@@ -43,7 +43,7 @@ static void check_count(struct run *r, const struct kind *kind, size_t max)
     for (size_t i = 0; i < (r->steps.n ? r->steps.n : 1); i++) {
         struct step step = r->steps.n ? r->steps.items[i] : all;
         const struct object *added = NULL;
-        for (struct planned **c = step.changes; c < step.changes + step.n; c++) {
+        for (struct planned_change **c = step.changes; c < step.changes + step.n; c++) {
             if ((*c)->kind != kind)
                 continue;
             count = count + !(*c)->before - !(*c)->after;
@@ -53,7 +53,7 @@ static void check_count(struct run *r, const struct kind *kind, size_t max)
             continue;
         const char *text = arena_format(
             &r->scratch, "there would be more than %zu %s; delete some first", max, kind->section);
-        directory_report_error(r, added, (struct defect){ .message = text });
+        directory_report_error(r, added, (struct directory_error){ .message = text });
         return;
     }
 }
@@ -76,7 +76,7 @@ static bool simulate_quota(struct limit_table *table, const struct object *x, bo
 
 static void check_quota_table(struct run *r)
 {
-    struct objects existing = { 0 };
+    struct directory_objects existing = { 0 };
     if (!adds(r, KIND(PREFIX_QUOTA)) && !adds(r, KIND(USER_QUOTA)))
         return;
     struct limit_table *table = limit_open(&cli_heap);
@@ -85,7 +85,7 @@ static void check_quota_table(struct run *r)
     for (size_t i = 0; i < existing.n; i++)
         (void)simulate_quota(table, &existing.items[i], false);
     for (size_t i = 0; i < r->changes.n; i++) {
-        const struct planned *c = r->changes.items[i];
+        const struct planned_change *c = r->changes.items[i];
         if ((c->kind != KIND(PREFIX_QUOTA) && c->kind != KIND(USER_QUOTA)) ||
             simulate_quota(table, c->after ? c->after : c->before, !c->after))
             continue;
@@ -94,14 +94,14 @@ static void check_quota_table(struct run *r)
                 ? arena_format(&r->scratch, "there would be more than %d quotas", LIMITS_MAX)
                 : arena_format(&r->scratch, "prefix quotas would be nested more than %d deep",
                                LIMIT_DEPTH_MAX);
-        directory_report_error(r, c->after, (struct defect){ .message = text });
+        directory_report_error(r, c->after, (struct directory_error){ .message = text });
         break;
     }
     limit_close(table);
     VEC_CLOSE(&existing, &cli_heap);
 }
 
-void directory_check_limits(struct run *r)
+void directory_check_count_and_nesting_limits(struct run *r)
 {
     check_count(r, KIND(ENVIRONMENT), ENVIRONMENTS_MAX);
     check_count(r, KIND(SCHEMA), RULES_MAX);

@@ -9,7 +9,7 @@
 /* The state after the apply. */
 struct model {
     struct run *run;
-    const struct objects *objects;
+    const struct directory_objects *objects;
     struct kv *kv; /* NULL until a reference needs it */
     bool changes_environments;
 
@@ -24,10 +24,10 @@ struct model {
 static const struct object *find_environment(const struct model *m, struct span name)
 {
     const struct run *r = m->run;
-    const struct object *x = objects_find(m->objects, KIND(ENVIRONMENT), name);
+    const struct object *x = directory_objects_find(m->objects, KIND(ENVIRONMENT), name);
     return x || directory_manages_object(r, KIND(ENVIRONMENT), name)
                ? x
-               : objects_find(&r->environments, KIND(ENVIRONMENT), name);
+               : directory_objects_find(&r->environments, KIND(ENVIRONMENT), name);
 }
 
 static struct span parent_of(const struct model *m, struct span name)
@@ -62,7 +62,8 @@ static void check_parent(struct model *m, const struct object *x, struct span pa
     if (!r->client && directory_manages_object(r, KIND(ENVIRONMENT), parent))
         problem =
             "is owned but not declared; if the cluster declares it, apply refuses to delete it";
-    else if (r->knows_environments && !objects_find(&r->environments, KIND(ENVIRONMENT), parent))
+    else if (r->knows_environments &&
+             !directory_objects_find(&r->environments, KIND(ENVIRONMENT), parent))
         problem = "is not declared and has no configs";
     else
         return;
@@ -78,10 +79,10 @@ static void check_environment(struct model *m, const struct object *x)
     for (int i = 1; at.len && i < ENVIRONMENT_LEVELS_MAX; i++)
         at = parent_of(m, at);
     if (at.len)
-        directory_report_error(m->run, x,
-                               (struct defect){ .message =
-                                                    "it would be its own ancestor, or have more "
-                                                    "than 7 ancestors" });
+        directory_report_error(
+            m->run, x,
+            (struct directory_error){ .message = "it would be its own ancestor, or have more "
+                                                 "than 7 ancestors" });
 }
 
 /* ---- references ---- */
@@ -90,7 +91,7 @@ bool directory_encode_config(const struct object *x, struct arena *arena, struct
 {
     const char *type, *field, *detail;
     const struct jdoc *value =
-        directory_parse_json(directory_config_value_and_type(x->value, &type), arena);
+        directory_parse_json(directory_split_config_value_and_type(x->value, &type), arena);
     const struct jdoc name = { .type = JDOC_STRING, .text = span_text(type ? type : "") };
     *out = (struct kv_put){ .key = ARENA_JOIN(arena, SPAN(DIRECTORY_CONFIG_KEYS), x->name) };
     return value && config_value_from_json(value, type ? &name : NULL, arena, &out->value,
@@ -112,7 +113,7 @@ static void store_object(struct model *m, const struct object *x, struct arena *
 
 static void open_store(struct model *m)
 {
-    const struct objects *others = &m->run->environments;
+    const struct directory_objects *others = &m->run->environments;
     const struct kv_change *changes;
     struct arena arena;
     size_t n;
@@ -122,7 +123,7 @@ static void open_store(struct model *m)
     for (size_t i = 0; i < m->objects->n; i++)
         store_object(m, &m->objects->items[i], &arena);
     for (size_t i = 0; i < others->n; i++)
-        if (!objects_find(m->objects, KIND(ENVIRONMENT), others->items[i].name) &&
+        if (!directory_objects_find(m->objects, KIND(ENVIRONMENT), others->items[i].name) &&
             !directory_manages_object(m->run, KIND(ENVIRONMENT), others->items[i].name))
             store_object(m, &others->items[i], &arena);
     kv_end(m->kv, &changes, &n);
@@ -134,8 +135,8 @@ static void on_lookup(void *context, struct span key)
     struct model *m = context;
     const struct run *r = m->run;
     struct span environment, name = span_from(key, strlen(DIRECTORY_CONFIG_KEYS));
-    const struct object *x = objects_find(m->objects, KIND(CONFIG), name);
-    const struct object *stored = objects_find(&r->current, KIND(CONFIG), name);
+    const struct object *x = directory_objects_find(m->objects, KIND(CONFIG), name);
+    const struct object *stored = directory_objects_find(&r->current, KIND(CONFIG), name);
     (void)directory_split_env_and_name(KIND(CONFIG), name, &environment);
     bool knows_parent = r->knows_environments || find_environment(m, environment) ||
                         directory_manages_object(r, KIND(ENVIRONMENT), environment);
@@ -175,7 +176,7 @@ static bool resolve_config(struct model *m, struct span environment, struct kv_p
     if (e != ERR_OK && m->affected && !m->uncertain)
         directory_report_error(
             m->run, m->subject,
-            (struct defect){ r.detail ? r.detail : err_native_text(e), r.pointer });
+            (struct directory_error){ r.detail ? r.detail : err_native_text(e), r.pointer });
     return e == ERR_OK && !m->uncertain;
 }
 
@@ -187,14 +188,15 @@ static void check_schemas(struct model *m, struct span key, const struct kv_put 
         if (!directory_key_prefix_can_have_schema(key, len))
             continue;
         struct span name = span_of(key.data, len);
-        struct object *schema = objects_find(m->objects, KIND(SCHEMA), name);
-        const struct object *stored = objects_find(&m->run->current, KIND(SCHEMA), name);
+        struct object *schema = directory_objects_find(m->objects, KIND(SCHEMA), name);
+        const struct object *stored = directory_objects_find(&m->run->current, KIND(SCHEMA), name);
         bool changes = (schema && schema->change) || (stored && stored->change);
         if (changes && m->subject->change)
             m->subject->change->needs_earlier = true;
         if (!schema || !resolved || !(changes || m->affected))
             continue;
-        struct defect defect = directory_find_schema_violation(schema, resolved, &m->run->scratch);
+        struct directory_error defect =
+            directory_find_schema_violation(schema, resolved, &m->run->scratch);
         if (defect.message)
             directory_report_error(m->run, m->subject, defect);
     }
@@ -213,7 +215,8 @@ static void check_config(struct model *m, const struct object *x)
     if (x->change && span_is(environment, MESH_ENVIRONMENT) &&
         !mesh_validate_config(&mesh, key, config.value, false))
         directory_report_error(
-            m->run, x, (struct defect){ .message = arena_text(&m->run->scratch, mesh.first) });
+            m->run, x,
+            (struct directory_error){ .message = arena_text(&m->run->scratch, mesh.first) });
     bool known = resolve_config(m, environment, &config);
     check_schemas(m, key, known ? &config : NULL);
 }
@@ -254,16 +257,18 @@ static void warn_of_wildcard(struct run *r, const struct object *x)
 /* Warns about an environment name that looks mistyped: it is neither stored nor declared, but
  * resembles a stored name. The server would accept it, because a write creates its environment.
  * `seen` holds the names already checked. */
-static void warn_of_new_environment(struct run *r, const struct object *x, struct objects *seen)
+static void warn_of_new_environment(struct run *r, const struct object *x,
+                                    struct directory_objects *seen)
 {
     struct span name;
     (void)directory_split_env_and_name(x->kind, x->name, &name);
-    if (!name.len || !r->knows_environments || objects_find(seen, KIND(ENVIRONMENT), name) ||
-        objects_find(&r->environments, KIND(ENVIRONMENT), name) ||
-        objects_find(&r->desired, KIND(ENVIRONMENT), name))
+    if (!name.len || !r->knows_environments ||
+        directory_objects_find(seen, KIND(ENVIRONMENT), name) ||
+        directory_objects_find(&r->environments, KIND(ENVIRONMENT), name) ||
+        directory_objects_find(&r->desired, KIND(ENVIRONMENT), name))
         return;
-    objects_add(seen, (struct object){ .kind = KIND(ENVIRONMENT), .name = name });
-    objects_sort(seen);
+    directory_objects_add(seen, (struct object){ .kind = KIND(ENVIRONMENT), .name = name });
+    directory_objects_sort(seen);
     const char *given = arena_text(&r->scratch, name), *near = NULL;
     for (size_t i = 0; !near && i < r->environments.n; i++) {
         const char *stored = arena_text(&r->scratch, r->environments.items[i].name);
@@ -278,10 +283,10 @@ static void warn_of_new_environment(struct run *r, const struct object *x, struc
 
 void directory_validate_changes(struct run *r)
 {
-    struct objects seen = { 0 };
+    struct directory_objects seen = { 0 };
     for (size_t i = 0; i < r->changes.n; i++) {
         const struct object *x = r->changes.items[i]->after;
-        struct defect defect = { 0 };
+        struct directory_error defect = { 0 };
         arena_reset(&r->scratch);
         if (!x)
             continue;

@@ -5,17 +5,18 @@
 #include "cli/directory/yaml_text.h"
 #include "core/schema/schema.h"
 
-void directory_open(struct run *r, const struct options *o, struct arena *arena)
+void directory_init_command_state(struct run *r, const struct options *o, struct arena *arena)
 {
     *r = (struct run){ .options = *o, .arena = arena };
     r->options.quiet = true;
     arena_open(&r->scratch, &cli_heap);
 }
 
-void directory_close(struct run *r)
+void directory_free_command_state(struct run *r)
 {
-    struct objects *lists[] = { &r->desired,      &r->current, &r->owned_names, &r->owned_prefixes,
-                                &r->environments, &r->others,  &r->schemas };
+    struct directory_objects *lists[] = { &r->desired,        &r->current,      &r->owned_names,
+                                          &r->owned_prefixes, &r->environments, &r->others,
+                                          &r->schemas };
     for (size_t i = 0; i < sizeof(lists) / sizeof(*lists); i++) {
         for (size_t k = 0; k < lists[i]->n; k++)
             schema_free(lists[i]->items[k].compiled);
@@ -35,22 +36,22 @@ void directory_close(struct run *r)
 
 /* ---- lists ---- */
 
-void objects_add(struct objects *list, struct object x)
+void directory_objects_add(struct directory_objects *list, struct object x)
 {
     VEC_PUSH(list, &cli_heap, x);
 }
 
-int object_compare(const struct object *a, const struct object *b)
+int directory_object_compare(const struct object *a, const struct object *b)
 {
     return a->kind != b->kind ? (int)(a->kind - b->kind) : span_compare(a->name, b->name);
 }
 
 static int compare_items(const void *a, const void *b)
 {
-    return object_compare(a, b);
+    return directory_object_compare(a, b);
 }
 
-void objects_sort(struct objects *list)
+void directory_objects_sort(struct directory_objects *list)
 {
     if (list->n)
         qsort(list->items, list->n, sizeof(*list->items), compare_items);
@@ -58,14 +59,14 @@ void objects_sort(struct objects *list)
 
 /* Returns the object of this kind with the greatest name that is less than or equal to `name`, or
  * NULL. */
-static struct object *find_floor(const struct objects *list, const struct kind *kind,
+static struct object *find_floor(const struct directory_objects *list, const struct kind *kind,
                                  struct span name)
 {
     const struct object wanted = { .kind = kind, .name = name };
     size_t low = 0, high = list->n;
     while (low < high) {
         size_t middle = low + (high - low) / 2;
-        if (object_compare(&list->items[middle], &wanted) <= 0)
+        if (directory_object_compare(&list->items[middle], &wanted) <= 0)
             low = middle + 1;
         else
             high = middle;
@@ -73,7 +74,8 @@ static struct object *find_floor(const struct objects *list, const struct kind *
     return low && list->items[low - 1].kind == kind ? &list->items[low - 1] : NULL;
 }
 
-struct object *objects_find(const struct objects *list, const struct kind *kind, struct span name)
+struct object *directory_objects_find(const struct directory_objects *list, const struct kind *kind,
+                                      struct span name)
 {
     struct object *x = find_floor(list, kind, name);
     return x && span_equal(x->name, name) ? x : NULL;
@@ -83,11 +85,12 @@ struct object *objects_find(const struct objects *list, const struct kind *kind,
 
 void directory_add_managed_scope(struct run *r, struct selection s)
 {
-    objects_add(s.is_prefix ? &r->owned_prefixes : &r->owned_names,
-                (struct object){ .kind = s.kind, .name = s.name });
+    directory_objects_add(s.is_prefix ? &r->owned_prefixes : &r->owned_names,
+                          (struct object){ .kind = s.kind, .name = s.name });
 }
 
-static bool has_prefix_of(const struct objects *prefixes, const struct kind *kind, struct span name)
+static bool has_prefix_of(const struct directory_objects *prefixes, const struct kind *kind,
+                          struct span name)
 {
     const struct object *x = find_floor(prefixes, kind, name);
     return x && span_starts(name, x->name);
@@ -97,10 +100,10 @@ static bool has_prefix_of(const struct objects *prefixes, const struct kind *kin
  * twice. */
 void directory_finalize_managed_scopes(struct run *r)
 {
-    struct objects *prefixes = &r->owned_prefixes, *names = &r->owned_names;
+    struct directory_objects *prefixes = &r->owned_prefixes, *names = &r->owned_names;
     size_t n_prefixes = prefixes->n, n_names = names->n;
-    objects_sort(prefixes);
-    objects_sort(names);
+    directory_objects_sort(prefixes);
+    directory_objects_sort(names);
     prefixes->n = names->n = 0;
     for (size_t i = 0; i < n_prefixes; i++)
         if (!has_prefix_of(prefixes, prefixes->items[i].kind, prefixes->items[i].name))
@@ -113,7 +116,7 @@ void directory_finalize_managed_scopes(struct run *r)
 bool directory_manages_object(const struct run *r, const struct kind *kind, struct span name)
 {
     return has_prefix_of(&r->owned_prefixes, kind, name) ||
-           objects_find(&r->owned_names, kind, name);
+           directory_objects_find(&r->owned_names, kind, name);
 }
 
 /* ---- names and values ---- */

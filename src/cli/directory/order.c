@@ -22,7 +22,7 @@ struct load {
     size_t changes, bytes, lookups;
 };
 
-static void add_load(const struct run *r, struct load *l, const struct planned *c)
+static void add_load(const struct run *r, struct load *l, const struct planned_change *c)
 {
     size_t before = c->before ? c->before->value.len : 0,
            after = c->after ? c->after->value.len : 0;
@@ -49,7 +49,7 @@ struct tracked {
 
 struct watch {
     struct tracked *tracked;
-    struct planned *change;
+    struct planned_change *change;
     struct watch *next_of_change, *next_of_value;
 };
 
@@ -60,9 +60,9 @@ enum tolerance { TOLERATE_NOTHING, TOLERATE_VARIANTS, TOLERATE_ABSENCE, TOLERATE
 struct orderer {
     struct run *run;
     struct state state;
-    VEC(struct planned *) waiting;
-    struct planned **taken; /* the next free place in run->changes */
-    struct planned *group[CHANGES_MAX + 1];
+    VEC(struct planned_change *) waiting;
+    struct planned_change **taken; /* the next free place in run->changes */
+    struct planned_change *group[CHANGES_MAX + 1];
     size_t n_group, pass;
     enum tolerance tolerance, reported;
     /* An example, for the message to the user, of a value that is invalid between two steps. It is
@@ -71,7 +71,7 @@ struct orderer {
     bool changes_schemas;
 };
 
-static void watch(struct orderer *o, struct tracked *t, struct planned *c)
+static void watch(struct orderer *o, struct tracked *t, struct planned_change *c)
 {
     for (const struct watch *w = t->watches; w; w = w->next_of_value)
         if (w->change == c)
@@ -86,12 +86,13 @@ static void watch(struct orderer *o, struct tracked *t, struct planned *c)
 
 /* Validates a value in the simulated state. Sets *next to the first pending change that can alter
  * the result, or to NULL. */
-static struct evaluation evaluate(struct orderer *o, struct tracked *t, struct planned **next)
+static struct evaluation evaluate(struct orderer *o, struct tracked *t,
+                                  struct planned_change **next)
 {
     struct evaluation e = plan_simulation_evaluate_value(&o->state, t->value);
     *next = NULL;
     for (size_t i = o->state.consulted.n; i-- > 0;) {
-        struct planned *c = o->state.consulted.items[i];
+        struct planned_change *c = o->state.consulted.items[i];
         watch(o, t, c);
         *next = c->simulated ? *next : c;
     }
@@ -113,18 +114,18 @@ static enum tolerance tolerance_for(const struct tracked *t, struct evaluation e
 
 /* Returns a pending change that may make the value `t` valid again, and so should join the
  * transaction that is being formed. Returns NULL if the value's errors, if any, are tolerated. */
-static struct planned *find_needed(struct orderer *o, struct tracked *t)
+static struct planned_change *find_needed(struct orderer *o, struct tracked *t)
 {
-    struct planned *next;
+    struct planned_change *next;
     struct evaluation e = evaluate(o, t, &next);
     return tolerance_for(t, e) > o->tolerance ? next : NULL;
 }
 
-static void join_group(struct orderer *o, struct planned *c, struct load *load)
+static void join_group(struct orderer *o, struct planned_change *c, struct load *load)
 {
     o->group[o->n_group++] = c;
     add_load(o->run, load, c);
-    plan_simulation_set_applied(&o->state, c, true);
+    plan_simulation_set_change_applied(&o->state, c, true);
 }
 
 /* Adds pending changes to the group that must share one transaction, until the value `t` is valid
@@ -132,7 +133,7 @@ static void join_group(struct orderer *o, struct planned *c, struct load *load)
  * too large in this pass. */
 static bool repair_value(struct orderer *o, struct tracked *t, bool may_grow, struct load *load)
 {
-    for (struct planned *c; (c = find_needed(o, t)) != NULL;) {
+    for (struct planned_change *c; (c = find_needed(o, t)) != NULL;) {
         if (!may_grow || c->failed_in_pass == o->pass)
             return false;
         join_group(o, c, load);
@@ -145,7 +146,8 @@ static bool repair_value(struct orderer *o, struct tracked *t, bool may_grow, st
 /* Calls repair_value for each value that the change `c` can affect, and returns false if one stays
  * invalid. Values that needed a repair move to the front of c->watches, so that the next attempt to
  * schedule `c` tests the likely failures first. */
-static bool repair_values(struct orderer *o, struct planned *c, bool may_grow, struct load *load)
+static bool repair_values(struct orderer *o, struct planned_change *c, bool may_grow,
+                          struct load *load)
 {
     bool valid = true;
     for (struct watch *w = c->watches, *previous = NULL; valid && w; w = previous->next_of_change) {
@@ -164,7 +166,7 @@ static bool repair_values(struct orderer *o, struct planned *c, bool may_grow, s
 
 /* Simulates the change `first`. With may_grow, adds the changes that repair the values it breaks.
  * Returns false if a value stays invalid. */
-static bool form_group(struct orderer *o, struct planned *first, bool may_grow)
+static bool form_group(struct orderer *o, struct planned_change *first, bool may_grow)
 {
     struct load load = { 0 };
     o->n_group = 0;
@@ -179,7 +181,7 @@ static void take_group(struct orderer *o)
 {
     for (size_t i = 0; i < o->n_group; i++)
         for (const struct watch *w = o->group[i]->watches; w; w = w->next_of_change) {
-            struct planned *next;
+            struct planned_change *next;
             struct evaluation e = evaluate(o, w->tracked, &next);
             if (next && tolerance_for(w->tracked, e) > o->reported) {
                 o->reported = tolerance_for(w->tracked, e);
@@ -204,7 +206,7 @@ static bool run_pass(struct orderer *o, enum pass pass)
     size_t n = o->waiting.n;
     o->pass++;
     for (size_t i = 0; i < n; i++) {
-        struct planned *c = o->waiting.items[i];
+        struct planned_change *c = o->waiting.items[i];
         if (c->ordered || (pass != PASS_GROUPS && !c->after != (pass == PASS_DELETIONS)))
             continue;
         if (form_group(o, c, pass == PASS_GROUPS)) {
@@ -213,7 +215,7 @@ static bool run_pass(struct orderer *o, enum pass pass)
         }
         c->failed_in_pass = o->pass;
         while (o->n_group)
-            plan_simulation_set_applied(&o->state, o->group[--o->n_group], false);
+            plan_simulation_set_change_applied(&o->state, o->group[--o->n_group], false);
     }
     o->waiting.n = 0;
     for (size_t i = 0; i < n; i++)
@@ -241,7 +243,7 @@ static void report_broken(const struct orderer *o)
 static void find_order(struct run *r, struct step all, bool changes_schemas)
 {
     struct orderer o = { .run = r, .taken = all.changes, .changes_schemas = changes_schemas };
-    struct planned *next;
+    struct planned_change *next;
     plan_simulation_open(&o.state, r);
     for (size_t i = 0; i < all.n; i++)
         VEC_PUSH(&o.waiting, &cli_heap, all.changes[i]);
@@ -262,14 +264,15 @@ static void find_order(struct run *r, struct step all, bool changes_schemas)
 
 /* ---- steps ---- */
 
-static int phase_of(const struct planned *c)
+static int phase_of(const struct planned_change *c)
 {
     return c->after ? c->kind->set_phase : c->kind->delete_phase;
 }
 
 static int compare_phases(const void *left, const void *right)
 {
-    const struct planned *a = *(struct planned *const *)left, *b = *(struct planned *const *)right;
+    const struct planned_change *a = *(struct planned_change *const *)left,
+                                *b = *(struct planned_change *const *)right;
     if (phase_of(a) != phase_of(b))
         return phase_of(a) - phase_of(b);
     return a->kind != b->kind ? (int)(a->kind - b->kind) : span_compare(a->name, b->name);
@@ -294,13 +297,13 @@ static size_t count_fitting(const struct run *r, struct step rest)
 
 void directory_split_plan_into_steps(struct run *r)
 {
-    struct planned **changes = r->changes.items;
+    struct planned_change **changes = r->changes.items;
     struct load load = { 0 };
     /* The changes that use /v1/txn are adjacent, and follow the schema changes. */
     size_t first = 0;
     if (!r->changes.n)
         return;
-    qsort(changes, r->changes.n, sizeof(struct planned *), compare_phases);
+    qsort(changes, r->changes.n, sizeof(struct planned_change *), compare_phases);
     for (size_t i = 0; i < r->changes.n; i++) {
         first += changes[i]->kind == KIND(SCHEMA);
         if (changes[i]->kind->txn_kind)
@@ -321,7 +324,7 @@ void directory_split_plan_into_steps(struct run *r)
 
 /* ---- steps that are too large for the server ---- */
 
-size_t directory_find_step_split_point(struct step step)
+size_t directory_find_plan_step_split_index(struct step step)
 {
     size_t cut = 0;
     for (size_t i = 1; i < step.n && (!cut || i <= step.n / 2); i++)
@@ -331,15 +334,15 @@ size_t directory_find_step_split_point(struct step step)
 
 /* A step can be too large despite count_fitting, which only estimates. The server's limits depend
  * on its settings, and on environments and configs outside the directory. */
-bool directory_step_may_be_too_large(const struct run *r, struct step step)
+bool directory_plan_step_may_be_too_large(const struct run *r, struct step step)
 {
     bool too_large = r->http_status == 413 ? !span_is(r->error_code, "guard_size")
                                            : span_is(r->error_code, "reference_limit") ||
                                                  span_is(r->error_code, "schema_steps");
-    return too_large && !r->keeps_steps && directory_find_step_split_point(step);
+    return too_large && !r->keeps_steps && directory_find_plan_step_split_index(step);
 }
 
-void directory_split_step(struct run *r, size_t i)
+void directory_split_plan_step_in_two(struct run *r, size_t i)
 {
     struct step step = r->steps.items[i];
     if (r->steps.n == 1 && !step.changes[0]->ordered) {
@@ -350,7 +353,7 @@ void directory_split_step(struct run *r, size_t i)
      * as they fitted into one transaction. */
     if (!step.changes[0]->ordered)
         find_order(r, step, false);
-    size_t cut = directory_find_step_split_point(step);
+    size_t cut = directory_find_plan_step_split_index(step);
     if (!cut)
         return;
     VEC_PUSH(&r->steps, &cli_heap, step);

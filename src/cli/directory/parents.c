@@ -9,7 +9,7 @@
 static bool report_deleted_parent(struct run *r, const struct object *child)
 {
     struct span name = environment_parse_parent(child->value, r->arena);
-    const struct object *parent = objects_find(&r->current, KIND(ENVIRONMENT), name);
+    const struct object *parent = directory_objects_find(&r->current, KIND(ENVIRONMENT), name);
     if (!parent || !parent->change || parent->change->after)
         return false;
     const char *text =
@@ -23,7 +23,7 @@ static bool report_deleted_parent(struct run *r, const struct object *child)
     return true;
 }
 
-int directory_check_parent_env_deletes(struct run *r)
+int directory_refuse_deleting_parent_env(struct run *r)
 {
     size_t refused = 0;
     for (size_t i = 0; i < r->desired.n; i++)
@@ -32,13 +32,13 @@ int directory_check_parent_env_deletes(struct run *r)
     for (size_t i = 0; i < r->environments.n; i++) {
         const struct object *x = &r->environments.items[i];
         if (!directory_manages_object(r, x->kind, x->name) &&
-            !objects_find(&r->desired, x->kind, x->name))
+            !directory_objects_find(&r->desired, x->kind, x->name))
             refused += report_deleted_parent(r, x);
     }
     return refused ? EXIT_REFUSED : EXIT_DONE;
 }
 
-bool directory_new_env_has_children(struct run *r, const struct planned *c)
+bool directory_new_env_has_children(struct run *r, const struct planned_change *c)
 {
     if (c->kind != KIND(ENVIRONMENT) || c->before)
         return false;
@@ -52,7 +52,7 @@ bool directory_new_env_has_children(struct run *r, const struct planned *c)
 static bool leaves_parent(struct run *r, struct step step)
 {
     for (size_t i = 0; i < step.n; i++) {
-        const struct planned *c = step.changes[i];
+        const struct planned_change *c = step.changes[i];
         if (c->kind == KIND(ENVIRONMENT) && c->before &&
             environment_parse_parent(c->before->value, r->arena).len)
             return true;
@@ -77,7 +77,7 @@ void directory_collect_dependent_configs(struct run *r, struct step step, const 
             struct object x = { .kind = KIND(CONFIG),
                                 .name = ARENA_JOIN(r->arena, environment, SPAN("/"), key) };
             if (span_is(jdoc_get_text(&list->items[k], "kind"), "config"))
-                objects_add(&out->configs, x);
+                directory_objects_add(&out->configs, x);
         }
     }
 }
@@ -85,7 +85,7 @@ void directory_collect_dependent_configs(struct run *r, struct step step, const 
 static void simulate_all(struct state *s, bool applied)
 {
     for (size_t i = 0; i < s->run->changes.n; i++)
-        plan_simulation_set_applied(s, s->run->changes.items[i], applied);
+        plan_simulation_set_change_applied(s, s->run->changes.items[i], applied);
 }
 
 static bool is_unresolved(struct state *s, const struct value *v)

@@ -15,13 +15,13 @@ static struct span folder_of(struct span name)
 
 /* True if two changes probably need the same permission, so that checking one is enough. Grants
  * usually cover whole folders. */
-static bool is_like(const struct planned *a, const struct planned *b)
+static bool is_like(const struct planned_change *a, const struct planned_change *b)
 {
     return a && a->kind == b->kind && !a->after == !b->after &&
            span_equal(folder_of(a->name), folder_of(b->name));
 }
 
-static bool is_denied(struct run *r, const struct planned *c, const char *verb)
+static bool is_denied(struct run *r, const struct planned_change *c, const char *verb)
 {
     struct span environment, key = directory_split_env_and_name(c->kind, c->name, &environment);
     const struct jdoc *answer;
@@ -38,14 +38,14 @@ static bool is_denied(struct run *r, const struct planned *c, const char *verb)
            !span_is(jdoc_get_text(answer, "decided_by"), "guard");
 }
 
-void directory_check_undo_permissions(struct run *r)
+void directory_warn_if_undo_lacks_permission(struct run *r)
 {
-    const struct planned *asked = NULL;
+    const struct planned_change *asked = NULL;
     if (r->steps.n < 2)
         return;
     size_t questions = 0, n = r->changes.n - r->steps.items[r->steps.n - 1].n;
     for (size_t i = 0; i < n && questions < QUESTIONS_MAX; i++) {
-        const struct planned *c = r->changes.items[i];
+        const struct planned_change *c = r->changes.items[i];
         const char *verb = c->after ? "delete" : "put";
         if (c->kind->scope != SCOPE_IN_ENVIRONMENT || (c->before && c->after) || is_like(asked, c))
             continue;

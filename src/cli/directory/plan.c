@@ -26,8 +26,10 @@ static void add_change(struct run *r, struct object *before, struct object *afte
     const struct object *x = after ? after : before;
     if (!directory_objects_differ(r, before, after))
         return;
-    struct planned *c = ARENA_NEW(r->arena, struct planned);
-    *c = (struct planned){ .kind = x->kind, .name = x->name, .before = before, .after = after };
+    struct planned_change *c = ARENA_NEW(r->arena, struct planned_change);
+    *c = (struct planned_change){
+        .kind = x->kind, .name = x->name, .before = before, .after = after
+    };
     if (before)
         before->change = c;
     if (after)
@@ -39,17 +41,18 @@ void directory_compute_changes(struct run *r)
 {
     for (size_t i = 0; i < r->desired.n; i++) {
         struct object *x = &r->desired.items[i];
-        add_change(r, objects_find(&r->current, x->kind, x->name), x);
+        add_change(r, directory_objects_find(&r->current, x->kind, x->name), x);
     }
     for (size_t i = 0; i < r->current.n; i++) {
         struct object *x = &r->current.items[i];
-        if (!objects_find(&r->desired, x->kind, x->name))
+        if (!directory_objects_find(&r->desired, x->kind, x->name))
             add_change(r, x, NULL);
     }
     for (size_t i = 0; i < r->rolling.n; i++) {
-        struct rolling *x = &r->rolling.items[i];
-        x->unplanned = !directory_objects_differ(r, objects_find(&r->current, x->kind, x->name),
-                                                 objects_find(&r->desired, x->kind, x->name));
+        struct object_in_rollout *x = &r->rolling.items[i];
+        x->unplanned =
+            !directory_objects_differ(r, directory_objects_find(&r->current, x->kind, x->name),
+                                      directory_objects_find(&r->desired, x->kind, x->name));
     }
 }
 
@@ -59,7 +62,7 @@ void directory_compute_changes(struct run *r)
 static int check_empty_path(struct run *r)
 {
     for (size_t i = 0; r->empty_path && i < r->changes.n; i++) {
-        const struct planned *c = r->changes.items[i];
+        const struct planned_change *c = r->changes.items[i];
         if (!c->after)
             return cli_error(EXIT_USAGE,
                              "%s is empty, and objects such as %s would be deleted; restore its "
@@ -120,7 +123,7 @@ int directory_build_plan(struct run *r)
         return directory_exit_status_for_errors(r);
     directory_split_plan_into_steps(r);
     directory_warn_if_undo_breaks_schema(r);
-    directory_check_limits(r);
+    directory_check_count_and_nesting_limits(r);
     return directory_exit_status_for_errors(r);
 }
 
@@ -151,7 +154,7 @@ static struct span encode_changes(struct run *r, struct step step, bool undo, st
     jsonw_put_text_if_set(&w, "change_log", log);
     jsonw_put_array(&w, "changes");
     for (size_t i = 0; i < step.n; i++) {
-        const struct planned *c = step.changes[i];
+        const struct planned_change *c = step.changes[i];
         const struct object *to = undo ? c->before : c->after;
         int64_t version = undo ? c->written_version : c->before ? c->before->version : 0;
         if (!undo || c->written)
@@ -181,7 +184,7 @@ struct span directory_build_draft_body(struct run *r, struct step step)
 
 void directory_explain_quota_error(struct run *r, struct step step)
 {
-    const struct planned *first = step.changes[0];
+    const struct planned_change *first = step.changes[0];
     if (!span_is(r->error_code, "quota_exceeded"))
         return;
     cli_error(EXIT_REFUSED,
@@ -189,7 +192,8 @@ void directory_explain_quota_error(struct run *r, struct step step)
               "quota list",
               directory_object_label(first->kind, first->name, &r->scratch), step.n);
     bool deletes_later = false;
-    for (struct planned **c = step.changes + step.n; c < r->changes.items + r->changes.n; c++)
+    for (struct planned_change **c = step.changes + step.n; c < r->changes.items + r->changes.n;
+         c++)
         deletes_later |= !(*c)->after;
     if (deletes_later)
         cli_error(EXIT_REFUSED, "each step must fit into the quota, and deletions come last; "
@@ -277,11 +281,11 @@ static bool may_need_earlier_steps(const struct run *r)
 static int dry_run_independent(const struct checker *k, struct step step, bool strictly,
                                const struct jdoc **answer)
 {
-    struct planned *kept[CHANGES_MAX];
+    struct planned_change *kept[CHANGES_MAX];
     struct step rest = { kept, 0 };
     size_t deletions = 0;
     for (size_t i = 0; i < step.n; i++) {
-        struct planned *c = step.changes[i];
+        struct planned_change *c = step.changes[i];
         if (c->kind != KIND(CONFIG) || c->needs_earlier || (strictly && c->entangled))
             continue;
         kept[rest.n++] = c;
@@ -353,7 +357,7 @@ static int check_transaction(struct checker *k, struct step step, bool is_first)
     const struct jdoc *answer;
     bool deletes = false;
     int status = dry_run(k, step, "", &answer);
-    if (directory_step_may_be_too_large(r, step))
+    if (directory_plan_step_may_be_too_large(r, step))
         return status;
     read_reaches(r, answer, &r->reaches);
     directory_collect_dependent_configs(r, step, answer, &k->dependents);
@@ -387,15 +391,15 @@ static int check_and_split(struct checker *k, size_t i)
     const size_t unchecked = r->unchecked, deleting_steps = k->deleting_steps;
     for (;;) {
         int status = check_transaction(k, r->steps.items[i], i == 0);
-        if (status != EXIT_REFUSED || !directory_step_may_be_too_large(r, r->steps.items[i]))
+        if (status != EXIT_REFUSED || !directory_plan_step_may_be_too_large(r, r->steps.items[i]))
             return status;
-        directory_split_step(r, i);
+        directory_split_plan_step_in_two(r, i);
         r->unchecked = unchecked;
         k->deleting_steps = deleting_steps;
     }
 }
 
-static int check_write(struct run *r, const struct planned *c)
+static int check_write(struct run *r, const struct planned_change *c)
 {
     const struct jdoc *answer;
     const char *prefix = c->kind->dry_run_prefix;
@@ -467,7 +471,8 @@ static int check_deleted_roles(struct run *r)
     for (uint32_t i = 0; users && i < users->n; i++) {
         const struct jdoc *roles = jdoc_get_typed(&users->items[i], "roles", JDOC_ARRAY);
         for (uint32_t k = 0; roles && k < roles->n; k++) {
-            const struct object *x = objects_find(&r->current, KIND(ROLE), roles->items[k].text);
+            const struct object *x =
+                directory_objects_find(&r->current, KIND(ROLE), roles->items[k].text);
             if (x && x->change && !x->change->after)
                 status = cli_error(EXIT_REFUSED,
                                    "%s cannot be deleted while user %.*s has it; see confman "
@@ -479,10 +484,10 @@ static int check_deleted_roles(struct run *r)
     return status;
 }
 
-int directory_dry_run_steps(struct run *r, bool as_draft)
+int directory_dry_run_plan_steps(struct run *r, bool as_draft)
 {
     struct checker k = { .run = r, .as_draft = as_draft };
-    int status = directory_check_parent_env_deletes(r);
+    int status = directory_refuse_deleting_parent_env(r);
     r->http_status = 0;
     if (r->disorder)
         return cli_error(EXIT_REFUSED,
@@ -493,7 +498,7 @@ int directory_dry_run_steps(struct run *r, bool as_draft)
         if (r->changes.items[i]->before)
             status = directory_fetch_object_version(r, r->changes.items[i]->before);
     for (size_t i = 0; status == EXIT_DONE && i < r->steps.n; i++) {
-        const struct planned *first = r->steps.items[i].changes[0];
+        const struct planned_change *first = r->steps.items[i].changes[0];
         status = first->kind->txn_kind ? check_and_split(&k, i) : check_write(r, first);
         directory_explain_quota_error(r, r->steps.items[i]);
     }
@@ -506,7 +511,7 @@ int directory_dry_run_steps(struct run *r, bool as_draft)
     if (status == EXIT_DONE)
         status = check_deleted_roles(r);
     if (status == EXIT_DONE)
-        directory_check_undo_permissions(r);
+        directory_warn_if_undo_lacks_permission(r);
     if (status == EXIT_DONE)
         directory_warn_if_undo_too_large(r);
     VEC_CLOSE(&k.deleted, &cli_heap);
@@ -531,11 +536,11 @@ static void find_reach_of_each(struct run *r)
 
 /* ---- drafts and rollouts ---- */
 
-const char *directory_why_draft_impossible(struct run *r, bool rollout)
+const char *directory_explain_why_draft_is_impossible(struct run *r, bool rollout)
 {
     const char *proposal = rollout ? "rollout" : "draft";
     for (size_t i = 0; i < r->changes.n; i++) {
-        const struct planned *c = r->changes.items[i];
+        const struct planned_change *c = r->changes.items[i];
         if (!c->kind->txn_kind || (rollout && !c->kind->rolls_out))
             return arena_format(r->arena, "a %s cannot change %s, such as %s", proposal,
                                 c->kind->section,
@@ -551,7 +556,7 @@ const char *directory_why_draft_impossible(struct run *r, bool rollout)
 
 const char *directory_advise_if_draft_impossible(struct run *r, bool rollout)
 {
-    const char *obstacle = directory_why_draft_impossible(r, rollout);
+    const char *obstacle = directory_explain_why_draft_is_impossible(r, rollout);
     const struct jdoc *answer;
     if (obstacle)
         return arena_format(r->arena, "%s: split the change into separate applies", obstacle);
@@ -575,7 +580,7 @@ static bool lacks_approvals(struct run *r)
 {
     const size_t unchecked = r->unchecked, warnings = r->warnings.n;
     bool hushed = cli_mute_errors(true);
-    int status = directory_dry_run_steps(r, false);
+    int status = directory_dry_run_plan_steps(r, false);
     cli_mute_errors(hushed);
     r->unchecked = unchecked;
     r->warnings.n = warnings;
@@ -612,7 +617,7 @@ static int advise(struct run *r)
 
 /* ---- saved plans ---- */
 
-struct span directory_hash_objects(const struct objects *list, struct arena *arena)
+struct span directory_hash_objects(const struct directory_objects *list, struct arena *arena)
 {
     uint8_t digest[32] = { 0 }, *hex = arena_alloc(arena, 2 * sizeof(digest));
     struct buf b;
@@ -666,7 +671,7 @@ static int plan(struct run *r)
     int status = directory_build_plan(r);
     bool prepared = status == EXIT_DONE;
     if (prepared) {
-        status = directory_dry_run_steps(r, true);
+        status = directory_dry_run_plan_steps(r, true);
         /* Ignore a 403 from the dry run, so that a read-only user can still see how the cluster
          * differs from the directory. */
         r->forbidden = status == EXIT_REFUSED && r->http_status == 403;
@@ -697,9 +702,9 @@ static int plan(struct run *r)
 int directory_plan(const struct options *o, struct arena *arena)
 {
     struct run r;
-    directory_open(&r, o, arena);
+    directory_init_command_state(&r, o, arena);
     int status = plan(&r);
-    directory_close(&r);
+    directory_free_command_state(&r);
     return status;
 }
 
@@ -707,7 +712,7 @@ int directory_validate(const struct options *o, struct arena *arena)
 {
     struct run r;
     struct buf messages;
-    directory_open(&r, o, arena);
+    directory_init_command_state(&r, o, arena);
     buf_open(&messages, &cli_heap);
     cli_capture_errors(&messages);
     int status = directory_load(&r, o->args[0]);
@@ -715,7 +720,7 @@ int directory_validate(const struct options *o, struct arena *arena)
         /* Without a server connection, every object counts as new. */
         directory_compute_changes(&r);
         directory_validate_changes(&r);
-        directory_check_limits(&r);
+        directory_check_count_and_nesting_limits(&r);
         status = directory_exit_status_for_errors(&r);
     }
     cli_capture_errors(NULL);
@@ -728,6 +733,6 @@ int directory_validate(const struct options *o, struct arena *arena)
         printf("The directory is valid. Objects: %zu\n", r.desired.n);
     else if (o->json)
         directory_print_errors(&r);
-    directory_close(&r);
+    directory_free_command_state(&r);
     return status;
 }

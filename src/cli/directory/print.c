@@ -92,7 +92,7 @@ static void write_reaches(const struct reaches *list, const char *start, struct 
     }
 }
 
-static void write_change(struct run *r, const struct planned *c, struct buf *out)
+static void write_change(struct run *r, const struct planned_change *c, struct buf *out)
 {
     struct arena *arena = &r->scratch;
     arena_reset(arena);
@@ -122,7 +122,8 @@ static struct totals count(const struct run *r)
     return t;
 }
 
-const char *directory_describe_active_rollout(const struct rolling *x, struct arena *arena)
+const char *directory_describe_active_rollout(const struct object_in_rollout *x,
+                                              struct arena *arena)
 {
     const char *text = arena_format(arena, "%lld is changing %s", (long long)x->rollout,
                                     directory_object_label(x->kind, x->name, arena));
@@ -261,7 +262,7 @@ static void put_reaches(struct jsonw *w, const struct reaches *list)
     jsonw_array_end(w);
 }
 
-static void put_change(struct jsonw *w, const struct planned *c, size_t step)
+static void put_change(struct jsonw *w, const struct planned_change *c, size_t step)
 {
     jsonw_object(w);
     jsonw_put_string(w, "kind", c->kind->section);

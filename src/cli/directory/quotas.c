@@ -22,7 +22,7 @@ static struct usage find_growth(struct step step, struct span prefix, struct are
     struct usage u = { 0 };
     arena_reset(arena);
     for (size_t i = 0; i < step.n && step.changes[i]->kind->txn_kind; i++) {
-        const struct planned *c = step.changes[i];
+        const struct planned_change *c = step.changes[i];
         const char *root = c->kind->stored ? c->kind->stored : DIRECTORY_CONFIG_KEYS;
         struct span key = ARENA_JOIN(arena, span_text(root), c->name);
         if (!span_starts(key, prefix))
@@ -95,11 +95,12 @@ int directory_check_quotas(struct run *r)
 }
 
 /* Returns a config below the guard whose old value is larger than the limit, or NULL. */
-static const struct planned *find_oversized(struct run *r, const struct reach *x, int64_t max)
+static const struct planned_change *find_oversized(struct run *r, const struct reach *x,
+                                                   int64_t max)
 {
     size_t n = r->changes.n - r->steps.items[r->steps.n - 1].n;
     for (size_t i = 0; i < n; i++) {
-        const struct planned *c = r->changes.items[i];
+        const struct planned_change *c = r->changes.items[i];
         struct span environment, key = directory_split_env_and_name(c->kind, c->name, &environment);
         arena_reset(&r->scratch);
         if (c->kind == KIND(CONFIG) && span_equal(environment, x->environment) &&
@@ -119,7 +120,7 @@ void directory_warn_if_undo_too_large(struct run *r)
                                          : NULL;
         const struct jdoc *limits = guard ? directory_parse_json(guard->value, &r->scratch) : NULL;
         int64_t max = jdoc_get_uint(limits, "max_value_bytes", -1);
-        const struct planned *c = max < 0 ? NULL : find_oversized(r, x, max);
+        const struct planned_change *c = max < 0 ? NULL : find_oversized(r, x, max);
         if (c)
             directory_warn(r,
                            arena_format(&r->scratch,

@@ -27,7 +27,8 @@ static const struct place {
     { "services", "confman/service/", { "write", "read" } },
 };
 
-static const struct auth_goal *expand(struct span role, struct arena *arena, struct defect *defect)
+static const struct auth_goal *expand(struct span role, struct arena *arena,
+                                      struct directory_error *defect)
 {
     const struct rest_call *call = directory_parse_put_request("/v1/roles/r", role, arena, defect);
     return call ? &call->access->goal : NULL;
@@ -53,7 +54,7 @@ static ptrdiff_t find_including(const struct permissions *all, const struct auth
  * Marks those permissions. */
 static bool use_grant(struct permissions *all, struct span grant)
 {
-    struct defect defect = { 0 };
+    struct directory_error defect = { 0 };
     struct arena arena;
     bool is_new = false;
     arena_open(&arena, &cli_heap);
@@ -163,13 +164,14 @@ static struct span write_role(struct permissions *all, struct arena *arena)
 
 /* Finds the invalid grant or permission of a role by validating each one separately, because the
  * server's error message does not identify it. */
-static void locate_defect(const struct jdoc *role, struct arena *arena, struct defect *defect)
+static void locate_defect(const struct jdoc *role, struct arena *arena,
+                          struct directory_error *defect)
 {
     for (uint32_t i = 0; role->type == JDOC_OBJECT && i < role->n; i++) {
         const struct jdoc *list = &role->items[i];
         if (!span_is(list->name, "grants") && !span_is(list->name, "permissions")) {
-            *defect = (struct defect){ "unknown field; a role has grants and permissions",
-                                       ARENA_JOIN(arena, SPAN("/"), list->name) };
+            *defect = (struct directory_error){ "unknown field; a role has grants and permissions",
+                                                ARENA_JOIN(arena, SPAN("/"), list->name) };
             return;
         }
         for (uint32_t k = 0; list->type == JDOC_ARRAY && k < list->n; k++) {
@@ -184,7 +186,7 @@ static void locate_defect(const struct jdoc *role, struct arena *arena, struct d
 }
 
 struct span directory_normalize_role(const struct jdoc *value, struct arena *arena,
-                                     struct defect *defect)
+                                     struct directory_error *defect)
 {
     if (value->type == JDOC_NULL)
         return SPAN("{}");

@@ -3,8 +3,9 @@
 #include "core/config/config.h"
 #include "core/schema/schema.h"
 
-struct defect directory_find_schema_violation(struct object *schema, const struct kv_put *config,
-                                              struct arena *arena)
+struct directory_error directory_find_schema_violation(struct object *schema,
+                                                       const struct kv_put *config,
+                                                       struct arena *arena)
 {
     static const struct schema_options options = { .draft = DRAFT_2020_12, .formats = true };
     struct schema_report report = { .arena = arena };
@@ -12,16 +13,17 @@ struct defect directory_find_schema_violation(struct object *schema, const struc
     struct jdoc *value;
     if (!schema->compiled &&
         schema_compile(schema->value, &options, &cli_heap, &schema->compiled, &report) != ERR_OK)
-        return (struct defect){ 0 };
+        return (struct directory_error){ 0 };
     report = (struct schema_report){ .arena = arena };
     if (config_value_parse(config->value, config->type, arena, &value, &fault) != ERR_OK ||
         schema_validate(schema->compiled, value, &report) == ERR_OK)
-        return (struct defect){ 0 };
+        return (struct directory_error){ 0 };
     struct schema_error first =
         report.n ? report.items[0] : (struct schema_error){ .message = SPAN("too many steps") };
-    return (struct defect){ arena_format(arena, "%.*s (%s)", SPAN_ARG(first.message),
+    return (struct directory_error){ arena_format(
+                                         arena, "%.*s (%s)", SPAN_ARG(first.message),
                                          directory_object_label(schema->kind, schema->name, arena)),
-                            first.pointer };
+                                     first.pointer };
 }
 
 bool directory_key_prefix_can_have_schema(struct span key, size_t len)
@@ -36,21 +38,22 @@ void directory_fetch_schemas(struct run *r)
     (void)directory_fetch_stored_objects(r, (struct selection){ KIND(SCHEMA), SPAN_NONE, true },
                                          &r->schemas);
     cli_mute_errors(hushed);
-    objects_sort(&r->schemas);
+    directory_objects_sort(&r->schemas);
 }
 
-uint32_t directory_violated_schemas_mask(struct run *r, struct span key,
-                                         const struct kv_put *config, bool after,
-                                         struct arena *arena)
+uint32_t directory_get_mask_of_violated_schemas(struct run *r, struct span key,
+                                                const struct kv_put *config, bool after,
+                                                struct arena *arena)
 {
     uint32_t all = 0, bit = 1;
     for (size_t len = 0; len <= key.len; len++) {
         if (!directory_key_prefix_can_have_schema(key, len))
             continue;
         struct span name = span_of(key.data, len);
-        struct object *schema = after ? objects_find(&r->desired, KIND(SCHEMA), name) : NULL;
+        struct object *schema =
+            after ? directory_objects_find(&r->desired, KIND(SCHEMA), name) : NULL;
         if (!schema && !(after && directory_manages_object(r, KIND(SCHEMA), name)))
-            schema = objects_find(&r->schemas, KIND(SCHEMA), name);
+            schema = directory_objects_find(&r->schemas, KIND(SCHEMA), name);
         if (schema && directory_find_schema_violation(schema, config, arena).message)
             all |= bit;
         bit = bit << 1 ? bit << 1 : bit;
@@ -69,15 +72,15 @@ static bool can_restore(struct run *r, const struct object *x)
     arena_reset(&r->scratch);
     return !directory_encode_config(x, &r->scratch, &config) ||
            resolve_has_references(config.value) ||
-           !directory_violated_schemas_mask(r, key, &config, false, &r->scratch);
+           !directory_get_mask_of_violated_schemas(r, key, &config, false, &r->scratch);
 }
 
 void directory_warn_if_undo_breaks_schema(struct run *r)
 {
-    const struct planned *example = NULL;
+    const struct planned_change *example = NULL;
     size_t n = 0;
     for (size_t i = 0; r->schemas.n && i < r->changes.n; i++) {
-        const struct planned *c = r->changes.items[i];
+        const struct planned_change *c = r->changes.items[i];
         if (c->kind == KIND(CONFIG) && c->before && !can_restore(r, c->before) && !n++)
             example = c;
     }
@@ -94,24 +97,25 @@ void directory_warn_if_undo_breaks_schema(struct run *r)
 /* True if the apply leaves this config alone, because the directory neither defines nor owns it. */
 static bool stays_as_stored(const struct run *r, const struct object *x)
 {
-    return !objects_find(&r->desired, x->kind, x->name) &&
+    return !directory_objects_find(&r->desired, x->kind, x->name) &&
            !directory_manages_object(r, x->kind, x->name);
 }
 
 /* Reads the stored configs that a schema covers. Returns false if some could not be read. If the
  * caller cannot list environments, only those named in the schema's dry run (`survey`) are read. */
 static bool read_covered(struct run *r, struct span name, const struct jdoc *survey,
-                         struct objects *out)
+                         struct directory_objects *out)
 {
     const struct jdoc *errors = jdoc_get_typed(survey, "errors", JDOC_ARRAY);
-    struct objects named = { 0 };
+    struct directory_objects named = { 0 };
     bool complete = r->knows_environments;
     for (uint32_t i = 0; errors && i < errors->n; i++) {
         struct span environment = jdoc_get_text(&errors->items[i], "environment");
         if (!named.n || !span_equal(named.items[named.n - 1].name, environment))
-            objects_add(&named, (struct object){ .name = arena_copy(r->arena, environment) });
+            directory_objects_add(&named,
+                                  (struct object){ .name = arena_copy(r->arena, environment) });
     }
-    const struct objects *environments = complete ? &r->environments : &named;
+    const struct directory_objects *environments = complete ? &r->environments : &named;
     bool hushed = cli_mute_errors(true);
     for (size_t i = 0; i < environments->n; i++) {
         const struct selection s = {
@@ -128,7 +132,7 @@ static bool read_covered(struct run *r, struct span name, const struct jdoc *sur
 void directory_warn_if_values_break_schema(struct run *r, struct object *schema,
                                            const struct jdoc *survey)
 {
-    struct objects stored = { 0 };
+    struct directory_objects stored = { 0 };
     struct span example = SPAN_NONE;
     size_t n = 0;
     if (jdoc_get_bool(survey, "complete") && !jdoc_get_uint(survey, "broken", 0))

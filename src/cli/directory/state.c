@@ -40,11 +40,11 @@ static struct span value_of(const struct object *x)
 static const struct object *find_described(const struct run *r, const struct kind *kind,
                                            struct span name)
 {
-    const struct object *x = objects_find(&r->desired, kind, name);
-    return x ? x : objects_find(&r->current, kind, name);
+    const struct object *x = directory_objects_find(&r->desired, kind, name);
+    return x ? x : directory_objects_find(&r->current, kind, name);
 }
 
-static void consult(struct state *s, struct planned *c)
+static void consult(struct state *s, struct planned_change *c)
 {
     if (c)
         VEC_PUSH(&s->consulted, &cli_heap, c);
@@ -87,8 +87,9 @@ static struct environment_node *find_environment(struct state *s, struct span na
             return s->environments.items[i];
     const struct object *x = find_described(r, KIND(ENVIRONMENT), name);
     if (!x && !directory_manages_object(r, KIND(ENVIRONMENT), name))
-        x = r->knows_environments ? objects_find(&r->environments, KIND(ENVIRONMENT), name)
-                                  : directory_fetch_object_cached(r, KIND(ENVIRONMENT), name);
+        x = r->knows_environments
+                ? directory_objects_find(&r->environments, KIND(ENVIRONMENT), name)
+                : directory_fetch_object_cached(r, KIND(ENVIRONMENT), name);
     struct environment_node *e = ARENA_NEW(&s->arena, struct environment_node);
     *e = (struct environment_node){ .name = arena_copy(&s->arena, name),
                                     .change = x ? x->change : NULL };
@@ -141,7 +142,7 @@ static bool exists_at_end(struct state *s, const struct value *v)
 {
     const struct environment_node *e = v->environment;
     for (int i = 0; e && i < ENVIRONMENT_LEVELS_MAX; i++, e = e->parents[1])
-        if (objects_find(&s->run->desired, v->kind, name_in(s, e, v->key)))
+        if (directory_objects_find(&s->run->desired, v->kind, name_in(s, e, v->key)))
             return true;
     return false;
 }
@@ -178,7 +179,7 @@ static uint64_t evaluate_config(struct state *s, const struct value *v, struct s
     if (e != ERR_OK)
         return e == ERR_CYCLE ? FAULT_CYCLE : FAULT_REFERENCE;
     return FAULT_SCHEMA *
-           (uint64_t)directory_violated_schemas_mask(s->run, v->key, &c, true, &s->scratch);
+           (uint64_t)directory_get_mask_of_violated_schemas(s->run, v->key, &c, true, &s->scratch);
 }
 
 /* ---- flags and shared rules ---- */
@@ -277,7 +278,8 @@ static uint64_t evaluate(struct state *s, const struct value *v)
     struct span name = name_in(s, e, v->key);
     const struct object *own = find_described(s->run, v->kind, name);
     s->result.source = own ? own->change : NULL;
-    struct span value = find_inherited(s, v, objects_find(&s->outside, v->kind, name) != NULL);
+    struct span value =
+        find_inherited(s, v, directory_objects_find(&s->outside, v->kind, name) != NULL);
     if (!value.len)
         return exists_at_end(s, v) ? FAULT_ABSENT : 0;
     return v->kind == KIND(CONFIG) ? evaluate_config(s, v, value) : evaluate_flag(s, v, value);
@@ -294,7 +296,7 @@ struct evaluation plan_simulation_evaluate_value(struct state *s, const struct v
     return s->result;
 }
 
-void plan_simulation_set_applied(struct state *s, struct planned *c, bool applied)
+void plan_simulation_set_change_applied(struct state *s, struct planned_change *c, bool applied)
 {
     c->simulated = applied;
     if (c->kind == KIND(ENVIRONMENT))
@@ -312,7 +314,7 @@ static bool may_be_invalid(struct state *s, const struct object *x, struct span 
         return contains(x->value, "$ref") || contains(x->value, "prerequisites");
     return resolve_has_references(x->value) ||
            (!x->file && directory_encode_config(x, &s->scratch, &config) &&
-            directory_violated_schemas_mask(s->run, key, &config, true, &s->scratch));
+            directory_get_mask_of_violated_schemas(s->run, key, &config, true, &s->scratch));
 }
 
 static void add_values(struct state *s, const struct object *x)
@@ -366,7 +368,7 @@ static void remove_duplicates(struct state *s)
 static void visit_objects(struct state *s, void (*visit)(struct state *, const struct object *),
                           bool with_environments)
 {
-    const struct objects *lists[] = { &s->run->desired, &s->run->current };
+    const struct directory_objects *lists[] = { &s->run->desired, &s->run->current };
     for (size_t k = 0; k < 2; k++)
         for (size_t i = 0; i < lists[k]->n; i++) {
             const struct object *x = &lists[k]->items[i];
@@ -390,16 +392,16 @@ void plan_simulation_open(struct state *s, struct run *r)
     remove_duplicates(s);
 }
 
-void plan_simulation_add_configs(struct state *s, const struct objects *configs)
+void plan_simulation_add_configs(struct state *s, const struct directory_objects *configs)
 {
     for (size_t i = 0; i < configs->n; i++) {
         const struct object *x = &configs->items[i];
         struct span environment, key = directory_split_env_and_name(x->kind, x->name, &environment);
         struct value v = { x->kind, find_environment(s, environment), key };
         VEC_PUSH(&s->values, &cli_heap, v);
-        objects_add(&s->outside, *x);
+        directory_objects_add(&s->outside, *x);
     }
-    objects_sort(&s->outside);
+    directory_objects_sort(&s->outside);
     remove_duplicates(s);
 }
 

@@ -15,7 +15,7 @@ enum {
 
 struct environment_node {
     struct span name;
-    struct planned *change;              /* the change to this environment's record, or NULL */
+    struct planned_change *change;       /* the change to this environment's record, or NULL */
     struct environment_node *parents[2]; /* the parent before and after `change` is applied */
     bool described;  /* the directory owns or defines objects in this environment */
     bool reparented; /* the apply changes this environment's ancestors */
@@ -36,7 +36,7 @@ struct evaluation {
     uint64_t faults;
     bool uncertain; /* the result depends on an object that was not read */
     /* The planned change to this value in its own environment (not in an ancestor), or NULL. */
-    struct planned *source;
+    struct planned_change *source;
 };
 
 struct state {
@@ -48,20 +48,20 @@ struct state {
     struct map parsed;
     /* Configs added by plan_simulation_add_configs. If the directory does not define one, its value
      * is fetched from the cluster. */
-    struct objects outside;
+    struct directory_objects outside;
     VEC(struct environment_node *) environments;
     VEC(struct value) values; /* the values that some order of the changes could make invalid */
 
     /* Results of the last call of plan_simulation_evaluate_value: */
     struct evaluation result;
     /* The changes that can alter the result, whether or not they are simulated yet. */
-    VEC(struct planned *) consulted;
+    VEC(struct planned_change *) consulted;
     int steps; /* remaining budget for following flags' prerequisites */
 };
 
 void plan_simulation_open(struct state *s, struct run *r);
 /* Adds configs to s->values, so that they are validated too. They need not be in the directory. */
-void plan_simulation_add_configs(struct state *s, const struct objects *configs);
+void plan_simulation_add_configs(struct state *s, const struct directory_objects *configs);
 void plan_simulation_close(struct state *s);
-void plan_simulation_set_applied(struct state *s, struct planned *c, bool applied);
+void plan_simulation_set_change_applied(struct state *s, struct planned_change *c, bool applied);
 struct evaluation plan_simulation_evaluate_value(struct state *s, const struct value *v);

@@ -16,14 +16,14 @@ const char *import_printable_name(struct arena *arena, struct span name)
     return arena_take_text(arena, &b);
 }
 
-bool collector_set_error(struct import_collector *h, struct span name, const char *why)
+bool import_collector_set_error(struct import_collector *h, struct span name, const char *why)
 {
     if (!h->fault.why[0])
         sink_set_error(&h->fault, true, "%.200s: %s", import_printable_name(&h->arena, name), why);
     return false;
 }
 
-void collector_print_note(struct import_collector *h, struct span name, const char *text)
+void import_collector_print_note(struct import_collector *h, struct span name, const char *text)
 {
     if (!h->quiet)
         fprintf(stderr, "%s: %s\n", terminal_escape(import_printable_name(&h->arena, name)), text);
@@ -59,14 +59,15 @@ static void add_value(struct import_collector *h, const char *format, struct spa
         h->bytes += name.len + value->len;
         bool cut = strlen(key) + prefix_of(h).len != name.len;
         if (memchr(environment.data, 0, environment.len))
-            collector_set_error(h, environment, "an environment's name cannot have zero bytes");
+            import_collector_set_error(h, environment,
+                                       "an environment's name cannot have zero bytes");
         else if (!cut && before && !json_equal(before, text))
-            collector_set_error(h, name, "the source has two values for this name");
+            import_collector_set_error(h, name, "the source has two values for this name");
         else if (cut || json_object_set(unit, key, text))
-            collector_set_error(h, name, "a name must be UTF-8 without zero bytes");
+            import_collector_set_error(h, name, "a name must be UTF-8 without zero bytes");
         else if (h->bytes > IMPORT_BYTES_MAX)
-            collector_set_error(h, SPAN("the source"),
-                                "it has more than 256 MiB; see --source-prefix");
+            import_collector_set_error(h, SPAN("the source"),
+                                       "it has more than 256 MiB; see --source-prefix");
         json_decref(text);
     }
     buf_close(value);
@@ -106,8 +107,8 @@ static void write_value(const struct jdoc *v, struct buf *out)
     }
 }
 
-void collector_add_jdoc(struct import_collector *h, struct span environment, struct span name,
-                        const struct jdoc *value)
+void import_collector_add_jdoc(struct import_collector *h, struct span environment,
+                               struct span name, const struct jdoc *value)
 {
     struct buf b;
     buf_open(&b, &cli_heap);
@@ -118,21 +119,21 @@ void collector_add_jdoc(struct import_collector *h, struct span environment, str
     add_value(h, "json", environment, name, &b);
 }
 
-void collector_add_json(struct import_collector *h, struct span environment, struct span name,
-                        struct span json)
+void import_collector_add_json(struct import_collector *h, struct span environment,
+                               struct span name, struct span json)
 {
     struct jdoc *value;
     struct jdoc_fault fault;
     if (!is_wanted(h, &environment, name))
         return;
     if (jdoc_read(json, &h->scratch, &value, &fault) == ERR_OK)
-        collector_add_jdoc(h, environment, name, value);
+        import_collector_add_jdoc(h, environment, name, value);
     else
-        collector_set_error(h, name, "its value is not JSON, though its type says so");
+        import_collector_set_error(h, name, "its value is not JSON, though its type says so");
 }
 
-void collector_add_bytes(struct import_collector *h, struct span environment, struct span name,
-                         struct span base64)
+void import_collector_add_bytes(struct import_collector *h, struct span environment,
+                                struct span name, struct span base64)
 {
     struct buf b, escaped;
     buf_open(&b, &cli_heap);
@@ -153,22 +154,23 @@ void collector_add_bytes(struct import_collector *h, struct span environment, st
     add_value(h, "json", environment, name, &b);
 }
 
-void collector_add_text(struct import_collector *h, struct span environment, struct span name,
-                        struct span value)
+void import_collector_add_text(struct import_collector *h, struct span environment,
+                               struct span name, struct span value)
 {
     struct buf base64;
     if (utf8_valid(value)) {
-        collector_add_jdoc(h, environment, name,
-                           &(struct jdoc){ .type = JDOC_STRING, .text = value });
+        import_collector_add_jdoc(h, environment, name,
+                                  &(struct jdoc){ .type = JDOC_STRING, .text = value });
         return;
     }
     buf_open(&base64, &cli_heap);
     base64_encode(value, false, &base64);
-    collector_add_bytes(h, environment, name, buf_all(&base64));
+    import_collector_add_bytes(h, environment, name, buf_all(&base64));
     buf_close(&base64);
 }
 
-void collector_add_secret(struct import_collector *h, struct span environment, struct span name)
+void import_collector_add_secret(struct import_collector *h, struct span environment,
+                                 struct span name)
 {
     struct buf b;
     if (!is_wanted(h, &environment, name))
@@ -181,25 +183,26 @@ void collector_add_secret(struct import_collector *h, struct span environment, s
             *at = '_';
     const char *other = json_string_value(json_object_get(h->secrets, path));
     if (other && strcmp(other, owner) != 0) {
-        collector_set_error(h, span_text(owner),
-                            arena_format(&h->scratch,
-                                         "it would share a secret with %s; rename one, so that "
-                                         "they differ in an ASCII letter or digit",
-                                         other));
+        import_collector_set_error(
+            h, span_text(owner),
+            arena_format(&h->scratch,
+                         "it would share a secret with %s; rename one, so that "
+                         "they differ in an ASCII letter or digit",
+                         other));
         return;
     }
     json_object_set_new(h->secrets, path, json_string_nocheck(owner));
-    collector_print_note(h, name,
-                         arena_format(&h->scratch,
-                                      "is encrypted; give it with: confman secret put %s value=-",
-                                      path));
+    import_collector_print_note(
+        h, name,
+        arena_format(&h->scratch, "is encrypted; give it with: confman secret put %s value=-",
+                     path));
     buf_open(&b, &cli_heap);
     buf_format(&b, "\"${secret:secret/%s#value}\"", path);
     add_value(h, "json", environment, name, &b);
 }
 
-void collector_add_flag(struct import_collector *h, struct span environment, struct span name,
-                        struct span json)
+void import_collector_add_flag(struct import_collector *h, struct span environment,
+                               struct span name, struct span json)
 {
     struct buf b;
     buf_open(&b, &cli_heap);
@@ -207,7 +210,7 @@ void collector_add_flag(struct import_collector *h, struct span environment, str
     add_value(h, "flags", environment, name, &b);
 }
 
-void collector_encode_values(json_t *unit, struct buf *out)
+void import_collector_encode_values(json_t *unit, struct buf *out)
 {
     const char *name;
     json_t *value;

@@ -13,7 +13,7 @@ static const struct jdoc null_value = { .type = JDOC_NULL };
 
 /* ---- connections to the cluster ---- */
 
-static void disconnect(struct move *m)
+static void disconnect(struct migration *m)
 {
     if (m->rest.client)
         client_close(m->rest.client);
@@ -25,7 +25,7 @@ static void disconnect(struct move *m)
 /* Connects to confman's REST API and to its Consul API. The Consul API has no login, so it uses the
  * token from the REST login. Also checks that the user has the role root, by listing the roles, so
  * that no planned write can fail for lack of permission. */
-static int connect_both(struct move *m)
+static int connect_both(struct migration *m)
 {
     struct span answer;
     disconnect(m);
@@ -51,7 +51,7 @@ static int connect_both(struct move *m)
 
 /* Returns the client for one of confman's APIs, or NULL once the import has failed. Reconnects
  * after a long idle time, because the server may have closed the connection. */
-static struct client *client_for(struct move *m, enum move_api api)
+static struct client *client_for(struct migration *m, enum migration_api api)
 {
     struct move_connection *c = api == MOVE_CONSUL ? &m->consul : &m->rest;
     if (!migration_has_failed(m) && (!c->client || loop_lasting_ms() - c->used_ms > IDLE_MAX_MS))
@@ -62,13 +62,13 @@ static struct client *client_for(struct move *m, enum move_api api)
 
 /* ---- reading ---- */
 
-bool migration_has_failed(const struct move *m)
+bool migration_has_failed(const struct migration *m)
 {
     return m->status != EXIT_DONE || m->source->fault.why[0];
 }
 
-const struct jdoc *migration_read_source(struct move *m, enum jdoc_type type, const char *format,
-                                         ...)
+const struct jdoc *migration_fetch_from_source(struct migration *m, enum jdoc_type type,
+                                               const char *format, ...)
 {
     va_list args;
     va_start(args, format);
@@ -77,7 +77,8 @@ const struct jdoc *migration_read_source(struct move *m, enum jdoc_type type, co
     return migration_has_failed(m) ? &null_value : import_get_from_consul(m->source, path, type);
 }
 
-const struct jdoc *migration_read_target(struct move *m, enum move_api api, const char *format, ...)
+const struct jdoc *migration_fetch_from_target(struct migration *m, enum migration_api api,
+                                               const char *format, ...)
 {
     struct client *c = client_for(m, api);
     struct jdoc_fault fault;
@@ -110,12 +111,13 @@ const struct jdoc *migration_get_json_array(const struct jdoc *object, const cha
     return list ? list : &null_value;
 }
 
-const char *migration_printable_field(struct move *m, const struct jdoc *object, const char *name)
+const char *migration_format_field_for_display(struct migration *m, const struct jdoc *object,
+                                               const char *name)
 {
     return import_printable_name(m->arena, jdoc_get_text(object, name));
 }
 
-const char *migration_url_escape(struct move *m, struct span text)
+const char *migration_url_escape(struct migration *m, struct span text)
 {
     struct buf b;
     buf_open(&b, &cli_heap);
@@ -131,13 +133,13 @@ bool migration_json_equal(const struct jdoc *a, const struct jdoc *b)
 
 /* ---- planning ---- */
 
-void migration_skip_item(struct move *m, const char *kind, const char *name, const char *why)
+void migration_skip_item(struct migration *m, const char *kind, const char *name, const char *why)
 {
     json_object_set_new_nocheck(m->left_out, arena_format(m->arena, "%s %s", kind, name),
                                 json_string_nocheck(why));
 }
 
-void migration_warn(struct move *m, const char *format, ...)
+void migration_warn(struct migration *m, const char *format, ...)
 {
     va_list args;
     va_start(args, format);
@@ -146,15 +148,16 @@ void migration_warn(struct move *m, const char *format, ...)
     VEC_PUSH(&m->warnings, &cli_heap, text);
 }
 
-bool migration_node_name_to_address(struct move *m, struct span node, struct catalog_address *ip)
+bool migration_node_name_to_address(struct migration *m, struct span node,
+                                    struct catalog_address *ip)
 {
     return catalog_parse_address(
-        catalog_agent_key_for_node(m->members, SPAN(CATALOG_NS), node, m->arena), ip);
+        catalog_node_name_to_agent_key_part(m->members, SPAN(CATALOG_NS), node, m->arena), ip);
 }
 
-static void read_members(struct move *m)
+static void read_members(struct migration *m)
 {
-    const struct jdoc *all = migration_read_target(m, MOVE_CONSUL, "/v1/agent/members");
+    const struct jdoc *all = migration_fetch_from_target(m, MOVE_CONSUL, "/v1/agent/members");
     struct catalog_member *members = ARENA_ARRAY(m->arena, struct catalog_member, all->n + 1);
     struct catalog_address ip;
     size_t n = 0;
@@ -166,7 +169,7 @@ static void read_members(struct move *m)
     catalog_set_members(m->members, members, n);
 }
 
-static bool has_datacenter(const struct move *m, struct span name)
+static bool has_datacenter(const struct migration *m, struct span name)
 {
     for (uint32_t i = 0; i < m->datacenters->n; i++)
         if (span_equal(m->datacenters->items[i].text, name))
@@ -174,7 +177,7 @@ static bool has_datacenter(const struct move *m, struct span name)
     return false;
 }
 
-static void warn_about_source(struct move *m)
+static void warn_about_source(struct migration *m)
 {
     const char *warning = import_check_consul_token(m->source);
     const struct jdoc *self = import_try_get_from_consul(m->source, "/v1/agent/self");
@@ -188,7 +191,7 @@ static void warn_about_source(struct move *m)
                        SPAN_ARG(name), SPAN_ARG(name));
 }
 
-bool migration_parse_write_request(struct move *m, const struct move_write *w,
+bool migration_parse_write_request(struct migration *m, const struct migration_write *w,
                                    struct consul_call *out)
 {
     struct http_request r = { .method = span_text(w->method), .body = w->body };
@@ -200,21 +203,21 @@ bool migration_parse_write_request(struct move *m, const struct move_write *w,
     return false;
 }
 
-void migration_plan_write(struct move *m, struct move_write w)
+void migration_add_write_to_plan(struct migration *m, struct migration_write w)
 {
     struct consul_call call;
     if (w.api != MOVE_CONSUL || migration_parse_write_request(m, &w, &call))
         VEC_PUSH(&m->writes, &cli_heap, w);
 }
 
-static void plan_key(struct move *m, const struct jdoc *entry)
+static void plan_key(struct migration *m, const struct jdoc *entry)
 {
     struct span key = jdoc_get_text(entry, "Key");
-    const char *name = migration_printable_field(m, entry, "Key"),
+    const char *name = migration_format_field_for_display(m, entry, "Key"),
                *path = migration_url_escape(m, key);
-    struct move_write w = { "create",    "key", name,
-                            MOVE_CONSUL, "PUT", arena_format(m->arena, "/v1/kv/%s", path),
-                            SPAN_NONE };
+    struct migration_write w = { "create",    "key", name,
+                                 MOVE_CONSUL, "PUT", arena_format(m->arena, "/v1/kv/%s", path),
+                                 SPAN_NONE };
     struct consul_call call;
     if (import_check_consul_key(key)) {
         migration_skip_item(m, "key", name, import_check_consul_key(key));
@@ -226,7 +229,7 @@ static void plan_key(struct move *m, const struct jdoc *entry)
         return;
     const struct jdoc *flags = jdoc_get_typed(entry, "Flags", JDOC_NUMBER);
     struct span value = jdoc_get_text(entry, "Value");
-    const struct jdoc *found = migration_read_target(m, MOVE_CONSUL, "/v1/kv/%s", path);
+    const struct jdoc *found = migration_fetch_from_target(m, MOVE_CONSUL, "/v1/kv/%s", path);
     const struct jdoc *old = found->n ? &found->items[0] : NULL;
     struct buf b;
     if (jdoc_get_text(entry, "Session").len || jdoc_get_text(old, "Session").len) {
@@ -237,43 +240,43 @@ static void plan_key(struct move *m, const struct jdoc *entry)
         migration_json_equal(flags, jdoc_get(old, "Flags")))
         return;
     buf_open(&b, &cli_heap);
-    if (!flags || !base64_decode_any(value, &b)) {
-        collector_set_error(m->source, key, "its entry has an unexpected form");
+    if (!flags || !base64_decode_standard_or_url(value, &b)) {
+        import_collector_set_error(m->source, key, "its entry has an unexpected form");
     } else {
         w.action = old ? "update" : "create";
         w.path = arena_format(m->arena, "%s?flags=%.*s", w.path, SPAN_ARG(flags->text));
         w.body = arena_copy(m->arena, buf_all(&b));
-        migration_plan_write(m, w);
+        migration_add_write_to_plan(m, w);
     }
     buf_close(&b);
 }
 
-static void plan_keys(struct move *m)
+static void plan_keys(struct migration *m)
 {
     const char *prefix = option_text_or(m->source->o, "source-prefix", "");
-    const struct jdoc *all = migration_read_source(m, JDOC_ARRAY, "/v1/kv/%s?recurse&consistent",
-                                                   migration_url_escape(m, span_text(prefix)));
+    const struct jdoc *all = migration_fetch_from_source(
+        m, JDOC_ARRAY, "/v1/kv/%s?recurse&consistent", migration_url_escape(m, span_text(prefix)));
     for (uint32_t i = 0; i < all->n; i++)
         plan_key(m, &all->items[i]);
 }
 
 /* Plans the import of a prepared query. It keeps its ID, because clients can execute it by ID. */
-static void plan_query(struct move *m, const struct jdoc *query, const struct jdoc *existing)
+static void plan_query(struct migration *m, const struct jdoc *query, const struct jdoc *existing)
 {
-    struct move_write w = { "create",
-                            "query",
-                            migration_printable_field(m, query, "Name"),
-                            MOVE_CONSUL,
-                            "POST",
-                            "/v1/query",
-                            jdoc_serialize(query, m->arena) };
-    const char *id = migration_printable_field(m, query, "ID");
+    struct migration_write w = { "create",
+                                 "query",
+                                 migration_format_field_for_display(m, query, "Name"),
+                                 MOVE_CONSUL,
+                                 "POST",
+                                 "/v1/query",
+                                 jdoc_serialize(query, m->arena) };
+    const char *id = migration_format_field_for_display(m, query, "ID");
     struct consul_call wanted, held;
     w.name = w.name[0] ? w.name : id;
     if (!migration_parse_write_request(m, &w, &wanted))
         return;
     for (uint32_t i = 0; i < existing->n; i++) {
-        struct move_write old = w;
+        struct migration_write old = w;
         old.body = jdoc_serialize(&existing->items[i], m->arena);
         if (!migration_parse_write_request(m, &old, &held))
             return;
@@ -289,7 +292,7 @@ static void plan_query(struct move *m, const struct jdoc *query, const struct jd
             return;
         }
     }
-    migration_plan_write(m, w);
+    migration_add_write_to_plan(m, w);
     const struct jdoc *failover =
         migration_get_json_array(jdoc_get(jdoc_get(query, "Service"), "Failover"), "Datacenters");
     for (uint32_t i = 0; i < failover->n; i++)
@@ -299,16 +302,17 @@ static void plan_query(struct move *m, const struct jdoc *query, const struct jd
                            w.name, SPAN_ARG(failover->items[i].text));
 }
 
-static bool is_left_out(struct move *m, const struct jdoc *query)
+static bool is_left_out(struct migration *m, const struct jdoc *query)
 {
-    return json_object_get(m->left_out, arena_format(m->arena, "query %s",
-                                                     migration_printable_field(m, query, "Name")));
+    return json_object_get(
+        m->left_out,
+        arena_format(m->arena, "query %s", migration_format_field_for_display(m, query, "Name")));
 }
 
 /* Finds the prepared query template that would answer a query for `name`: the one whose own name is
  * the longest prefix of `name`. The candidates are the templates in `list`, and `best`, which may
  * be NULL. If `imported` is set, templates that the import skips are ignored. */
-static const struct jdoc *find_template(struct move *m, const struct jdoc *list, bool imported,
+static const struct jdoc *find_template(struct migration *m, const struct jdoc *list, bool imported,
                                         struct span name, const struct jdoc *best)
 {
     for (uint32_t i = 0; i < list->n; i++) {
@@ -324,7 +328,7 @@ static const struct jdoc *find_template(struct move *m, const struct jdoc *list,
     return best;
 }
 
-static void warn_of_template(struct move *m, const struct jdoc *query, const struct jdoc *all,
+static void warn_of_template(struct migration *m, const struct jdoc *query, const struct jdoc *all,
                              const struct jdoc *existing)
 {
     struct span name = jdoc_get_text(query, "Name");
@@ -341,13 +345,14 @@ static void warn_of_template(struct move *m, const struct jdoc *query, const str
             m,
             "query %.*s: it is left out, so the template \"%s\" answers its name, possibly "
             "with other instances",
-            SPAN_ARG(name), migration_printable_field(m, found, "Name"));
+            SPAN_ARG(name), migration_format_field_for_display(m, found, "Name"));
 }
 
-static void plan_queries(struct move *m)
+static void plan_queries(struct migration *m)
 {
-    const struct jdoc *all = migration_read_source(m, JDOC_ARRAY, "/v1/query?consistent");
-    const struct jdoc *existing = all->n ? migration_read_target(m, MOVE_CONSUL, "/v1/query") : all;
+    const struct jdoc *all = migration_fetch_from_source(m, JDOC_ARRAY, "/v1/query?consistent");
+    const struct jdoc *existing =
+        all->n ? migration_fetch_from_target(m, MOVE_CONSUL, "/v1/query") : all;
     for (uint32_t i = 0; i < all->n; i++)
         plan_query(m, &all->items[i], existing);
     for (uint32_t i = 0; i < all->n; i++)
@@ -356,10 +361,10 @@ static void plan_queries(struct move *m)
 
 static const struct part {
     const char *name;
-    void (*plan)(struct move *m);
-} parts[] = { { "acls", migration_plan_acls },
+    void (*plan)(struct migration *m);
+} parts[] = { { "acls", migration_add_acls_to_plan },
               { "keys", plan_keys },
-              { "services", migration_plan_services },
+              { "services", migration_add_services_to_plan },
               { "queries", plan_queries } };
 enum { PARTS = sizeof(parts) / sizeof(*parts) };
 
@@ -367,7 +372,7 @@ enum { PARTS = sizeof(parts) / sizeof(*parts) };
 
 /* Writes a new service account's record through etcd's API, because no REST route accepts the hash
  * of an API key. */
-static int put_raw(struct move *m, const struct move_write *w)
+static int put_raw(struct migration *m, const struct migration_write *w)
 {
     struct options before = m->rest.options;
     struct span answer;
@@ -383,7 +388,7 @@ static int put_raw(struct move *m, const struct move_write *w)
     return status;
 }
 
-static int send_write(struct move *m, const struct move_write *w)
+static int send_write(struct migration *m, const struct migration_write *w)
 {
     struct span answer = SPAN_NONE;
     struct client *c = client_for(m, w->api);
@@ -397,7 +402,7 @@ static int send_write(struct move *m, const struct move_write *w)
         terminal_escape(arena_format(m->arena, "%s %s: %.*s", w->kind, w->name, SPAN_ARG(answer))));
 }
 
-static void print_report_as_json(const struct move *m, bool dry_run)
+static void print_report_as_json(const struct migration *m, bool dry_run)
 {
     const char *name;
     json_t *why;
@@ -434,7 +439,7 @@ static void print_report_as_json(const struct move *m, bool dry_run)
     buf_close(&b);
 }
 
-static int carry_out(struct move *m)
+static int carry_out(struct migration *m)
 {
     const struct options *o = m->source->o;
     bool dry_run = option_flag(o, "dry-run");
@@ -442,7 +447,7 @@ static int carry_out(struct move *m)
     const char *name;
     json_t *why;
     for (size_t i = 0; i < m->writes.n; i++) {
-        const struct move_write *w = &m->writes.items[i];
+        const struct migration_write *w = &m->writes.items[i];
         int status = dry_run ? EXIT_DONE : send_write(m, w);
         if (status != EXIT_DONE)
             return status;
@@ -494,9 +499,9 @@ static int read_options(const struct options *o, struct arena *arena, bool chose
     return EXIT_DONE;
 }
 
-static int plan_and_write(struct move *m, const bool chosen[PARTS])
+static int plan_and_write(struct migration *m, const bool chosen[PARTS])
 {
-    m->datacenters = migration_read_target(m, MOVE_CONSUL, "/v1/catalog/datacenters");
+    m->datacenters = migration_fetch_from_target(m, MOVE_CONSUL, "/v1/catalog/datacenters");
     if (m->datacenters->type != JDOC_ARRAY && !migration_has_failed(m))
         return cli_error(EXIT_USAGE, "import consul: --to must be an address of --listen-consul");
     read_members(m);
@@ -505,7 +510,7 @@ static int plan_and_write(struct move *m, const bool chosen[PARTS])
     for (size_t i = 0; i < PARTS; i++)
         if (chosen[i])
             parts[i].plan(m);
-    const struct sink_fault *fault = &m->source->fault;
+    const struct sink_error *fault = &m->source->fault;
     if (m->status == EXIT_DONE && fault->why[0])
         return cli_error(fault->refused ? EXIT_REFUSED : EXIT_UNREACHABLE, "import consul: %s",
                          terminal_escape(fault->why));
@@ -520,7 +525,7 @@ static int plan_and_write(struct move *m, const bool chosen[PARTS])
 
 int import_migrate_from_consul(struct import_collector *source)
 {
-    struct move m = { .source = source, .arena = &source->arena, .rest.options = *source->o };
+    struct migration m = { .source = source, .arena = &source->arena, .rest.options = *source->o };
     struct options *consul = &m.consul.options;
     bool chosen[PARTS] = { false };
     int status = read_options(source->o, m.arena, chosen);

@@ -21,8 +21,8 @@ enum {
 };
 
 struct acls {
-    struct move *m;
-    struct acl settings;
+    struct migration *m;
+    struct consul_acl settings;
     struct span datacenter;
     bool has_regions;  /* regions are in use, so roles and accounts apply in all of them */
     json_t *documents; /* Consul's policies and roles as JSON texts, by path */
@@ -31,7 +31,7 @@ struct acls {
 
 /* One Consul ACL token that is being converted to a service account. */
 struct token {
-    struct acl acl;
+    struct consul_acl acl;
     struct buf label;  /* the names of the token's policies and identities */
     const char *fault; /* why the token gets no permissions, or NULL */
     struct span roles[TOKEN_ROLES_MAX];
@@ -42,7 +42,7 @@ struct token {
 
 static const struct jdoc *read_linked(struct acls *x, const char *kind, const struct jdoc *link)
 {
-    struct move *m = x->m;
+    struct migration *m = x->m;
     const char *path = arena_format(m->arena, "/v1/acl/%s/%s?consistent", kind,
                                     migration_url_escape(m, jdoc_get_text(link, "ID")));
     const json_t *known = json_object_get(x->documents, path);
@@ -50,7 +50,7 @@ static const struct jdoc *read_linked(struct acls *x, const char *kind, const st
     struct jdoc *copy;
     if (known && jdoc_read(jsonr_string_to_span(known), m->arena, &copy, &fault) == ERR_OK)
         return copy;
-    const struct jdoc *doc = migration_read_source(m, JDOC_OBJECT, "%s", path);
+    const struct jdoc *doc = migration_fetch_from_source(m, JDOC_OBJECT, "%s", path);
     json_object_set_new(x->documents, path, jsonr_new_string(jdoc_serialize(doc, m->arena)));
     return doc;
 }
@@ -75,7 +75,8 @@ static bool applies(struct acls *x, struct token *t, const struct jdoc *item, co
 
 static void add_policy(struct token *t, const struct jdoc *holder, bool legacy, const char *origin)
 {
-    const char *fault = acl_add_policy(&t->acl, jdoc_get_text(holder, "Rules"), legacy, origin);
+    const char *fault =
+        consul_acl_add_policy(&t->acl, jdoc_get_text(holder, "Rules"), legacy, origin);
     t->fault = fault ? fault : t->fault;
 }
 
@@ -83,23 +84,24 @@ static void add_policy(struct token *t, const struct jdoc *holder, bool legacy, 
  * number of links. */
 static size_t add_links(struct acls *x, struct token *t, const struct jdoc *holder)
 {
-    struct move *m = x->m;
+    struct migration *m = x->m;
     const struct jdoc *policies = migration_get_json_array(holder, "Policies");
     const struct jdoc *services = migration_get_json_array(holder, "ServiceIdentities");
     const struct jdoc *nodes = migration_get_json_array(holder, "NodeIdentities");
     for (uint32_t i = 0; i < policies->n; i++) {
         const struct jdoc *policy = read_linked(x, "policy", &policies->items[i]);
         if (applies(x, t, policy, "Name"))
-            add_policy(
-                t, policy, false,
-                arena_format(m->arena, "policy %s", migration_printable_field(m, policy, "Name")));
+            add_policy(t, policy, false,
+                       arena_format(m->arena, "policy %s",
+                                    migration_format_field_for_display(m, policy, "Name")));
     }
     for (uint32_t i = 0; i < services->n; i++)
         if (applies(x, t, &services->items[i], "ServiceName"))
-            acl_add_service_identity(&t->acl, jdoc_get_text(&services->items[i], "ServiceName"));
+            consul_acl_add_service_identity(&t->acl,
+                                            jdoc_get_text(&services->items[i], "ServiceName"));
     for (uint32_t i = 0; i < nodes->n; i++)
         if (applies(x, t, &nodes->items[i], "NodeName"))
-            acl_add_node_identity(&t->acl, jdoc_get_text(&nodes->items[i], "NodeName"));
+            consul_acl_add_node_identity(&t->acl, jdoc_get_text(&nodes->items[i], "NodeName"));
     if (migration_get_json_array(holder, "TemplatedPolicies")->n)
         t->fault = "it has a templated policy; link an ordinary policy or an identity instead";
     return (size_t)policies->n + services->n + nodes->n;
@@ -115,7 +117,7 @@ static void collect_rules(struct acls *x, struct token *t, const struct jdoc *to
         buf_text(&t->label, "legacy");
         add_policy(t, token, true,
                    arena_format(x->m->arena, "token %s",
-                                migration_printable_field(x->m, token, "AccessorID")));
+                                migration_format_field_for_display(x->m, token, "AccessorID")));
     }
     if (jdoc_get_bool(token, "Local") && x->has_regions)
         t->fault = "it is local to one datacenter, but a service account holds in all regions";
@@ -169,7 +171,7 @@ static bool is_first_time(struct acls *x, const char *name)
 
 static struct span plan_role(struct acls *x, struct span label, struct span permissions)
 {
-    struct move *m = x->m;
+    struct migration *m = x->m;
     uint8_t hash[CIPHER_HASH];
     char hex[2 * ROLE_HASH_BYTES + 1] = "";
     struct jdoc_fault fault;
@@ -183,13 +185,13 @@ static struct span plan_role(struct acls *x, struct span label, struct span perm
     if (!is_first_time(x, name))
         return span_text(name);
     const struct jdoc *old =
-        jdoc_get(migration_read_target(m, MOVE_REST, "%s", path), "permissions");
+        jdoc_get(migration_fetch_from_target(m, MOVE_REST, "%s", path), "permissions");
     if (jdoc_read(permissions, m->arena, &wanted, &fault) != ERR_OK ||
         !migration_json_equal(old, wanted))
-        migration_plan_write(m, (struct move_write){ old ? "update" : "create", "role", name,
-                                                     MOVE_REST, "PUT", path,
-                                                     ARENA_JOIN(m->arena, SPAN("{\"permissions\":"),
-                                                                permissions, SPAN("}")) });
+        migration_add_write_to_plan(
+            m, (struct migration_write){
+                   old ? "update" : "create", "role", name, MOVE_REST, "PUT", path,
+                   ARENA_JOIN(m->arena, SPAN("{\"permissions\":"), permissions, SPAN("}")) });
     return span_text(name);
 }
 
@@ -197,7 +199,7 @@ static struct span plan_role(struct acls *x, struct span label, struct span perm
  * some node names, such as a member's name, to an IP address. It stores such a node under that
  * address, or under NAME-agent if the node has an agent, so a write rule for the name itself would
  * have no effect. */
-static void omit_rules_on_addresses(struct move *m, const struct acl *a)
+static void omit_rules_on_addresses(struct migration *m, const struct consul_acl *a)
 {
     struct catalog_address ip;
     for (size_t i = 0; i < a->rules.n; i++) {
@@ -217,7 +219,7 @@ static void omit_rules_on_addresses(struct move *m, const struct acl *a)
 static void plan_roles(struct acls *x, struct token *t)
 {
     omit_rules_on_addresses(x->m, &t->acl);
-    acl_translate_to_permissions(&t->acl);
+    consul_acl_translate_to_permissions(&t->acl);
     size_t n = t->acl.permissions.n;
     if (n > (size_t)TOKEN_ROLES_MAX * ROLE_PERMISSIONS_MAX) {
         t->fault = "its rules need too many ranges of keys";
@@ -247,7 +249,8 @@ static bool has_role(const struct jdoc *roles, struct span name)
 /* Encodes a service account with its imported roles. An existing account keeps any roles that an
  * operator has added, and stays disabled if it was. Returns an empty span if the account already
  * has the imported roles. */
-static struct span encode_account(struct move *m, const struct token *t, const struct jdoc *old)
+static struct span encode_account(struct migration *m, const struct token *t,
+                                  const struct jdoc *old)
 {
     const struct jdoc *held = migration_get_json_array(old, "roles");
     size_t imported = 0;
@@ -277,13 +280,13 @@ static struct span encode_account(struct move *m, const struct token *t, const s
 
 /* Plans the service account for a Consul token. The token becomes the account's API key only if the
  * account is new, so that a repeated import does not restore a key that was revoked in confman. */
-static void plan_account(struct move *m, const struct token *t, const struct consul_token *key,
+static void plan_account(struct migration *m, const struct token *t, const struct consul_token *key,
                          const char *token_name, int64_t expires_ms)
 {
     const char *path = arena_format(m->arena, "/v1/service-accounts/%.*s", SPAN_ARG(key->account));
     const char *name =
         arena_format(m->arena, "%.*s for token %s", SPAN_ARG(key->account), token_name);
-    const struct jdoc *old = migration_read_target(m, MOVE_REST, "%s", path);
+    const struct jdoc *old = migration_fetch_from_target(m, MOVE_REST, "%s", path);
     bool exists = old->type == JDOC_OBJECT;
     if (!exists && t->fault)
         return;
@@ -297,19 +300,22 @@ static void plan_account(struct move *m, const struct token *t, const struct con
         buf_open(&b, &cli_heap);
         account_write(&a, &b);
         const char *record = arena_text(m->arena, account_place(key->account, m->arena));
-        migration_plan_write(m, (struct move_write){ NULL, "account", name, MOVE_RAW, NULL, record,
-                                                     arena_take(m->arena, &b) });
+        migration_add_write_to_plan(m,
+                                    (struct migration_write){ NULL, "account", name, MOVE_RAW, NULL,
+                                                              record, arena_take(m->arena, &b) });
     }
     struct span body = encode_account(m, t, old);
     if (body.len)
-        migration_plan_write(m, (struct move_write){ exists ? "update" : "create", "account", name,
-                                                     MOVE_REST, "PUT", path, body });
+        migration_add_write_to_plan(m, (struct migration_write){ exists ? "update" : "create",
+                                                                 "account", name, MOVE_REST, "PUT",
+                                                                 path, body });
 }
 
-static const char *name_token(struct move *m, const struct jdoc *token)
+static const char *name_token(struct migration *m, const struct jdoc *token)
 {
-    return arena_format(m->arena, "%s (%s)", migration_printable_field(m, token, "AccessorID"),
-                        migration_printable_field(m, token, "Description"));
+    return arena_format(m->arena, "%s (%s)",
+                        migration_format_field_for_display(m, token, "AccessorID"),
+                        migration_format_field_for_display(m, token, "Description"));
 }
 
 /* True if the Consul token has expired, or its expiry time cannot be parsed. Sets *expires_ms to
@@ -324,18 +330,19 @@ static bool has_expired(const struct jdoc *token, int64_t *expires_ms)
 
 static void plan_token(struct acls *x, struct token *t, const struct jdoc *token)
 {
-    struct move *m = x->m;
+    struct migration *m = x->m;
     struct span secret = jdoc_get_text(token, "SecretID");
     const char *name = name_token(m, token);
     bool anonymous = span_is(jdoc_get_text(token, "AccessorID"), ANONYMOUS);
     struct consul_token key;
     int64_t expires_ms = 0;
     if (!secret.len || span_is(secret, "<hidden>")) {
-        collector_set_error(m->source, SPAN("the token"),
-                            "it cannot read the secrets of tokens; it needs acl = \"write\"");
+        import_collector_set_error(
+            m->source, SPAN("the token"),
+            "it cannot read the secrets of tokens; it needs acl = \"write\"");
         return;
     }
-    bool derived = consul_token_derive(secret, cipher_hash, m->arena, &key);
+    bool derived = consul_token_derive_from_secret(secret, cipher_hash, m->arena, &key);
     collect_rules(x, t, token);
     if (has_expired(token, &expires_ms))
         t->fault = "it has expired";
@@ -359,13 +366,13 @@ static void plan_token(struct acls *x, struct token *t, const struct jdoc *token
 
 static void warn_of_other_accounts(struct acls *x)
 {
-    struct move *m = x->m;
+    struct migration *m = x->m;
     const struct jdoc *users =
-        migration_get_json_array(migration_read_target(m, MOVE_REST, "/v1/users"), "users");
+        migration_get_json_array(migration_fetch_from_target(m, MOVE_REST, "/v1/users"), "users");
     const struct span prefix = SPAN(ACCOUNT_USER_PREFIX CONSUL_TOKEN_ACCOUNTS);
     for (uint32_t i = 0; i < users->n && !migration_has_failed(m); i++) {
         const struct jdoc *roles = migration_get_json_array(&users->items[i], "roles");
-        const char *name = migration_printable_field(m, &users->items[i], "name");
+        const char *name = migration_format_field_for_display(m, &users->items[i], "name");
         bool imported = false;
         for (uint32_t k = 0; k < roles->n; k++)
             imported = imported || span_starts(roles->items[k].text, SPAN(ROLE_PREFIX));
@@ -386,33 +393,34 @@ static void warn_of_other_accounts(struct acls *x)
  * policy is in a different field. */
 static bool read_settings(struct acls *x)
 {
-    struct move *m = x->m;
-    const struct jdoc *self = migration_read_source(m, JDOC_OBJECT, "/v1/agent/self");
+    struct migration *m = x->m;
+    const struct jdoc *self = migration_fetch_from_source(m, JDOC_OBJECT, "/v1/agent/self");
     const struct jdoc *config = jdoc_get(self, "DebugConfig");
     const struct jdoc *resolver = jdoc_get(config, "ACLResolverSettings");
     struct span policy = jdoc_get_text(resolver ? resolver : config, "ACLDefaultPolicy");
     if (!jdoc_get_bool(config, "ACLsEnabled"))
         return false;
     const struct jdoc *names =
-        migration_read_source(m, JDOC_OBJECT, "/v1/catalog/services?consistent");
+        migration_fetch_from_source(m, JDOC_OBJECT, "/v1/catalog/services?consistent");
     struct span *services = ARENA_ARRAY(m->arena, struct span, names->n + 1);
     for (uint32_t i = 0; i < names->n; i++)
         services[i] = names->items[i].name;
-    x->settings = (struct acl){ .arena = m->arena,
-                                .allows_by_default = span_is(policy, "allow"),
-                                .key_list_policy = jdoc_get_bool(config, "ACLEnableKeyListPolicy"),
-                                .services = services,
-                                .n_services = names->n };
+    x->settings =
+        (struct consul_acl){ .arena = m->arena,
+                             .allows_by_default = span_is(policy, "allow"),
+                             .key_list_policy = jdoc_get_bool(config, "ACLEnableKeyListPolicy"),
+                             .services = services,
+                             .n_services = names->n };
     x->datacenter = jdoc_get_text(jdoc_get(self, "Config"), "Datacenter");
-    x->has_regions =
-        migration_get_json_array(migration_read_target(m, MOVE_REST, "/v1/regions"), "regions")->n >
-        1;
+    x->has_regions = migration_get_json_array(
+                         migration_fetch_from_target(m, MOVE_REST, "/v1/regions"), "regions")
+                         ->n > 1;
     return true;
 }
 
 /* Reports the Consul objects that confman cannot import. Errors are ignored, because Consul rejects
  * these requests if a feature is missing or off. Intentions can exist even without ACLs. */
-static void report_unsupported(struct move *m)
+static void report_unsupported(struct migration *m)
 {
     static const struct {
         const char *path, *kind, *name_field, *joint, *other_field, *why;
@@ -429,20 +437,22 @@ static void report_unsupported(struct move *m)
         for (uint32_t i = 0; all->type == JDOC_ARRAY && i < all->n; i++) {
             const char *name = arena_format(
                 m->arena, "%s%s%s",
-                migration_printable_field(m, &all->items[i], lists[k].name_field), lists[k].joint,
-                migration_printable_field(m, &all->items[i], lists[k].other_field));
+                migration_format_field_for_display(m, &all->items[i], lists[k].name_field),
+                lists[k].joint,
+                migration_format_field_for_display(m, &all->items[i], lists[k].other_field));
             migration_skip_item(m, lists[k].kind, name, lists[k].why);
         }
     }
 }
 
-void migration_plan_acls(struct move *m)
+void migration_add_acls_to_plan(struct migration *m)
 {
     struct acls x = { .m = m };
     report_unsupported(m);
     if (!read_settings(&x))
         return;
-    const struct jdoc *all = migration_read_source(m, JDOC_ARRAY, "/v1/acl/tokens?consistent");
+    const struct jdoc *all =
+        migration_fetch_from_source(m, JDOC_ARRAY, "/v1/acl/tokens?consistent");
     x.documents = json_object();
     x.planned = json_object();
     for (uint32_t i = 0; i < all->n && !migration_has_failed(m); i++) {
@@ -455,20 +465,21 @@ void migration_plan_acls(struct move *m)
             continue;
         }
         if (!accessor.len) {
-            collector_set_error(m->source, SPAN("a legacy token"),
-                                "it has no accessor yet; let Consul finish upgrading its ACLs");
+            import_collector_set_error(
+                m->source, SPAN("a legacy token"),
+                "it has no accessor yet; let Consul finish upgrading its ACLs");
             break;
         }
-        const struct jdoc *token = migration_read_source(
+        const struct jdoc *token = migration_fetch_from_source(
             m, JDOC_OBJECT, "/v1/acl/token/%s?consistent", migration_url_escape(m, accessor));
         buf_open(&t.label, &cli_heap);
         if (!migration_has_failed(m))
             plan_token(&x, &t, token);
         buf_close(&t.label);
-        acl_close(&t.acl);
+        consul_acl_close(&t.acl);
     }
     warn_of_other_accounts(&x);
-    if (!jdoc_get_bool(migration_read_target(m, MOVE_REST, "/v1/login"), "required") &&
+    if (!jdoc_get_bool(migration_fetch_from_target(m, MOVE_REST, "/v1/login"), "required") &&
         !migration_has_failed(m))
         migration_warn(m, "authentication is off, so every client may do "
                           "everything; enable it before the import, with confman auth enable");

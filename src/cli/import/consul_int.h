@@ -8,12 +8,12 @@
 #include "cli/import/import_int.h"
 #include "wire/jdoc/jdoc.h"
 
-enum move_api { MOVE_CONSUL, MOVE_REST, MOVE_RAW };
+enum migration_api { MOVE_CONSUL, MOVE_REST, MOVE_RAW };
 
-struct move_write {
+struct migration_write {
     /* Describe the write in the import's report. If `action` is NULL, the write is not listed. */
     const char *action, *kind, *name;
-    enum move_api api;
+    enum migration_api api;
     const char *method, *path; /* for MOVE_RAW, the path is the key to put */
     struct span body;
 };
@@ -24,44 +24,47 @@ struct move_connection {
     int64_t used_ms;
 };
 
-struct move {
+struct migration {
     struct import_collector *source; /* after an error, every read returns JSON null */
     struct arena *arena;
     struct move_connection rest, consul;
     int status; /* exit status of the first failed request to the cluster */
-    VEC(struct move_write) writes;
+    VEC(struct migration_write) writes;
     json_t *left_out; /* maps "KIND NAME" to the reason why that item is not imported */
     VEC(const char *) warnings;
     const struct jdoc *datacenters; /* the cluster's datacenters, the local one first */
     struct catalog *members; /* a catalog that holds only the nodes of the cluster's members */
 };
 
-bool migration_has_failed(const struct move *m);
+bool migration_has_failed(const struct migration *m);
 /* Reads from Consul. The result has the given type, unless it is JSON null. */
 __attribute__((format(printf, 3, 4))) const struct jdoc *
-migration_read_source(struct move *m, enum jdoc_type type, const char *format, ...);
+migration_fetch_from_source(struct migration *m, enum jdoc_type type, const char *format, ...);
 /* Reads from the cluster. Returns JSON null if the path is not found, or after an error. */
 __attribute__((format(printf, 3, 4))) const struct jdoc *
-migration_read_target(struct move *m, enum move_api api, const char *format, ...);
+migration_fetch_from_target(struct migration *m, enum migration_api api, const char *format, ...);
 /* Returns the array in that field, or an empty one. */
 const struct jdoc *migration_get_json_array(const struct jdoc *object, const char *name);
 /* Returns a field's text for the report, with NUL bytes escaped by import_printable_name. */
-const char *migration_printable_field(struct move *m, const struct jdoc *object, const char *name);
+const char *migration_format_field_for_display(struct migration *m, const struct jdoc *object,
+                                               const char *name);
 /* Percent-encodes text for one segment of a URL path. */
-const char *migration_url_escape(struct move *m, struct span text);
+const char *migration_url_escape(struct migration *m, struct span text);
 bool migration_json_equal(const struct jdoc *a, const struct jdoc *b);
 /* Adds a write to the plan. If confman's Consul API would reject it, skips it and reports the API's
  * reason. */
-void migration_plan_write(struct move *m, struct move_write w);
+void migration_add_write_to_plan(struct migration *m, struct migration_write w);
 /* Parses a planned Consul API write with the server's own parser. If that fails, excludes the item
  * from the import and returns false. */
-bool migration_parse_write_request(struct move *m, const struct move_write *w,
+bool migration_parse_write_request(struct migration *m, const struct migration_write *w,
                                    struct consul_call *out);
-__attribute__((format(printf, 2, 3))) void migration_warn(struct move *m, const char *format, ...);
+__attribute__((format(printf, 2, 3))) void migration_warn(struct migration *m, const char *format,
+                                                          ...);
 /* True if confman maps this node name to an IP address, as it does with a member's name. Sets
  * *ip. */
-bool migration_node_name_to_address(struct move *m, struct span node, struct catalog_address *ip);
-void migration_skip_item(struct move *m, const char *kind, const char *name, const char *why);
+bool migration_node_name_to_address(struct migration *m, struct span node,
+                                    struct catalog_address *ip);
+void migration_skip_item(struct migration *m, const char *kind, const char *name, const char *why);
 
-void migration_plan_acls(struct move *m);
-void migration_plan_services(struct move *m);
+void migration_add_acls_to_plan(struct migration *m);
+void migration_add_services_to_plan(struct migration *m);

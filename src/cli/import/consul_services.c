@@ -50,11 +50,12 @@ static bool is_registered(const struct instance *i, const struct jdoc *existing)
 }
 
 /* Returns why the instance cannot be imported, or NULL. */
-static const char *find_obstacle(struct move *m, const struct instance *i)
+static const char *find_obstacle(struct migration *m, const struct instance *i)
 {
     if (jdoc_get_text(i->service, "Kind").len)
         return "it is a proxy or gateway of Consul's mesh";
-    if (ascii_has_control(i->address) || ascii_has_control(jdoc_get_text(i->service, "Address")))
+    if (ascii_has_control_char(i->address) ||
+        ascii_has_control_char(jdoc_get_text(i->service, "Address")))
         return "its address has a control character";
     if (i->has_agent && !jdoc_get_uint(i->service, "Port", 0))
         return "it has no port to check; register it from its host";
@@ -65,15 +66,15 @@ static const char *find_obstacle(struct move *m, const struct instance *i)
         return "its node has a loopback or link-local address; register it from its host";
     if (i->by_address)
         return is_address(i->address, &i->ip) ? NULL : "its node has another address here";
-    const struct jdoc *here = migration_read_target(m, MOVE_CONSUL, "/v1/catalog/node/%s",
-                                                    migration_url_escape(m, i->node_name));
+    const struct jdoc *here = migration_fetch_from_target(m, MOVE_CONSUL, "/v1/catalog/node/%s",
+                                                          migration_url_escape(m, i->node_name));
     struct span address = jdoc_get_text(jdoc_get(here, "Node"), "Address");
     if (address.len && !span_equal(address, i->address))
         return "its node has another address here";
     return NULL;
 }
 
-static const char *endpoint_of(struct move *m, const struct instance *i)
+static const char *endpoint_of(struct migration *m, const struct instance *i)
 {
     struct span host = jdoc_get_text(i->service, "Address");
     host = host.len ? host : i->address;
@@ -85,7 +86,7 @@ static const char *endpoint_of(struct move *m, const struct instance *i)
 /* Writes a TCP check of the instance's port, which the members run until `confman agent` takes over
  * the node. The original checks cannot be copied: only Consul's agent knows their definitions, and
  * a copied status would never change. */
-static void write_port_check(struct move *m, struct jsonw *w, const struct instance *i)
+static void write_port_check(struct migration *m, struct jsonw *w, const struct instance *i)
 {
     jsonw_put_object(w, "Check");
     jsonw_put_text(w, "CheckID", ARENA_JOIN(m->arena, SPAN("service:"), i->id));
@@ -99,13 +100,14 @@ static void write_port_check(struct move *m, struct jsonw *w, const struct insta
     jsonw_object_end(w);
 }
 
-static void copy_field(struct move *m, struct jsonw *w, const char *name, const struct jdoc *value)
+static void copy_field(struct migration *m, struct jsonw *w, const char *name,
+                       const struct jdoc *value)
 {
     if (value)
         jsonw_put_raw(w, name, jdoc_serialize(value, m->arena));
 }
 
-static struct span encode_registration(struct move *m, const struct instance *i)
+static struct span encode_registration(struct migration *m, const struct instance *i)
 {
     struct jsonw w;
     struct buf b;
@@ -132,7 +134,7 @@ static struct span encode_registration(struct move *m, const struct instance *i)
 
 /* Returns why this health check is likely to fail when confman's members run it, or NULL. Applies
  * those rules of node/health/probe_address.c that do not depend on the members' settings. */
-static const char *predict_failure(struct move *m, const struct instance *i,
+static const char *predict_failure(struct migration *m, const struct instance *i,
                                    const struct catalog_check *c)
 {
     struct probe_options options = {
@@ -155,7 +157,8 @@ static const char *predict_failure(struct move *m, const struct instance *i,
     if (of_node && i->by_address)
         return NULL;
     if (!is_special(i->address) &&
-        (!t.host.len || word_is_listed("localhost 127.0.0.1 127.0.1.1 0.0.0.0 ::1 ::",
+        (!t.host.len ||
+         space_separated_list_contains("localhost 127.0.0.1 127.0.1.1 0.0.0.0 ::1 ::",
                                        arena_text(m->arena, t.host))))
         return arena_format(m->arena, "members connect to %.*s instead of loopback",
                             SPAN_ARG(i->address));
@@ -169,7 +172,7 @@ static const char *predict_failure(struct move *m, const struct instance *i,
 /* Warns if an imported check may turn critical or deregister its instance. That can happen because
  * confman runs the checks that are registered through /v1/catalog/register, whereas Consul's
  * servers only store them. */
-static void warn_about_check(struct move *m, const struct instance *i, const char *name,
+static void warn_about_check(struct migration *m, const struct instance *i, const char *name,
                              const struct consul_external_check *external)
 {
     const struct catalog_check *c = &external->check;
@@ -188,7 +191,7 @@ static void warn_about_check(struct move *m, const struct instance *i, const cha
 
 /* True if the output of one of Consul's checks, such as "TCP connect 10.0.0.5:80: Success", shows
  * that the endpoint accepts TCP connections. */
-static bool was_reached(struct move *m, const struct instance *i, const char *endpoint)
+static bool was_reached(struct migration *m, const struct instance *i, const char *endpoint)
 {
     static const char *const forms[][2] = { { "TCP connect ", ":" },
                                             { "://", "/" },
@@ -198,13 +201,13 @@ static bool was_reached(struct move *m, const struct instance *i, const char *en
     for (size_t f = 0; f < sizeof(forms) / sizeof(*forms); f++) {
         const char *sign = arena_format(m->arena, "%s%s%s", forms[f][0], endpoint, forms[f][1]);
         for (uint32_t k = 0; k < i->checks->n; k++)
-            if (strstr(migration_printable_field(m, &i->checks->items[k], "Output"), sign))
+            if (strstr(migration_format_field_for_display(m, &i->checks->items[k], "Output"), sign))
                 return true;
     }
     return false;
 }
 
-static void warn_about_port_check(struct move *m, const struct instance *i, const char *name)
+static void warn_about_port_check(struct migration *m, const struct instance *i, const char *name)
 {
     const char *endpoint = endpoint_of(m, i);
     if (!was_reached(m, i, endpoint))
@@ -224,7 +227,7 @@ static void warn_about_port_check(struct move *m, const struct instance *i, cons
 /* Warns that `confman agent`, once it takes over a node, removes the instances that are not in its
  * definition files. The warning lists all of the node's instances, because Consul's catalog does
  * not say which came from a file. */
-static void warn_about_takeover(struct move *m, json_t *ids_by_node)
+static void warn_about_takeover(struct migration *m, json_t *ids_by_node)
 {
     const char *node;
     json_t *ids;
@@ -241,7 +244,7 @@ static void warn_about_takeover(struct move *m, json_t *ids_by_node)
     }
 }
 
-static void note_for_takeover(struct move *m, const struct instance *i, json_t *ids_by_node)
+static void note_for_takeover(struct migration *m, const struct instance *i, json_t *ids_by_node)
 {
     const char *node = import_printable_name(m->arena, i->node_name);
     if (!json_object_get(ids_by_node, node))
@@ -254,8 +257,8 @@ static void note_for_takeover(struct move *m, const struct instance *i, json_t *
 
 /* Plans the registration of an instance. An instance that confman already has is left alone,
  * because its own host may have registered it since an earlier import. */
-static void plan_instance(struct move *m, const struct jdoc *entry, const struct jdoc *existing,
-                          json_t *ids_by_node)
+static void plan_instance(struct migration *m, const struct jdoc *entry,
+                          const struct jdoc *existing, json_t *ids_by_node)
 {
     struct instance i = { .node = jdoc_get(entry, "Node"),
                           .service = jdoc_get(entry, "Service"),
@@ -276,19 +279,19 @@ static void plan_instance(struct move *m, const struct jdoc *entry, const struct
     const char *name = arena_format(m->arena, "%s on %s", import_printable_name(m->arena, i.id),
                                     import_printable_name(m->arena, i.node_name));
     const char *obstacle = find_obstacle(m, &i);
-    struct move_write w = { "create",
-                            "instance",
-                            name,
-                            MOVE_CONSUL,
-                            "PUT",
-                            "/v1/catalog/register",
-                            encode_registration(m, &i) };
+    struct migration_write w = { "create",
+                                 "instance",
+                                 name,
+                                 MOVE_CONSUL,
+                                 "PUT",
+                                 "/v1/catalog/register",
+                                 encode_registration(m, &i) };
     struct consul_call call;
     if (obstacle)
         migration_skip_item(m, "instance", name, obstacle);
     if (obstacle || !migration_parse_write_request(m, &w, &call))
         return;
-    migration_plan_write(m, w);
+    migration_add_write_to_plan(m, w);
     for (size_t k = 0; k < call.entry->n_checks; k++)
         warn_about_check(m, &i, name, &call.entry->checks[k]);
     if (i.has_agent) {
@@ -297,23 +300,23 @@ static void plan_instance(struct move *m, const struct jdoc *entry, const struct
     }
 }
 
-void migration_plan_services(struct move *m)
+void migration_add_services_to_plan(struct migration *m)
 {
     const struct jdoc *names =
-        migration_read_source(m, JDOC_OBJECT, "/v1/catalog/services?consistent");
+        migration_fetch_from_source(m, JDOC_OBJECT, "/v1/catalog/services?consistent");
     json_t *ids_by_node = json_object();
     for (uint32_t s = 0; s < names->n; s++) {
         struct span name = names->items[s].name;
         if (span_is(name, CATALOG_MEMBERS))
             continue;
-        if (ascii_has_control(name)) {
+        if (ascii_has_control_char(name)) {
             migration_skip_item(m, "service", import_printable_name(m->arena, name),
                                 "Consul refuses to look up a name with a control character");
             continue;
         }
-        const struct jdoc *all = migration_read_source(
+        const struct jdoc *all = migration_fetch_from_source(
             m, JDOC_ARRAY, "/v1/health/service/%s?consistent", migration_url_escape(m, name));
-        const struct jdoc *existing = migration_read_target(
+        const struct jdoc *existing = migration_fetch_from_target(
             m, MOVE_CONSUL, "/v1/catalog/service/%s?consistent", migration_url_escape(m, name));
         /* Use only instances with exactly this name. Consul's lookup ignores letter case, but its
          * list of services has each spelling separately. */

@@ -38,14 +38,14 @@ static bool expect(struct http_source *s, const struct jdoc *v, enum jdoc_type t
 {
     return !s->h->fault.why[0] &&
            (v->type == type ||
-            collector_set_error(s->h, SPAN("the source"),
-                                "its response has an unexpected form; is the URL right?"));
+            import_collector_set_error(s->h, SPAN("the source"),
+                                       "its response has an unexpected form; is the URL right?"));
 }
 
 static const char *text_of(struct http_source *s, const struct jdoc *v)
 {
     if (v->type == JDOC_STRING && v->text.len && memchr(v->text.data, 0, v->text.len))
-        collector_set_error(s->h, v->text, "a name must be UTF-8 without zero bytes");
+        import_collector_set_error(s->h, v->text, "a name must be UTF-8 without zero bytes");
     return expect(s, v, JDOC_STRING) ? arena_text(&s->h->arena, v->text) : "";
 }
 
@@ -92,7 +92,7 @@ static const struct jdoc *request(struct http_source *s, const char *path, const
                        .body = &body };
     s->status = 0;
     if (s->header && strpbrk(s->header, "\r\n"))
-        collector_set_error(h, SPAN("the token"), "it has a line break");
+        import_collector_set_error(h, SPAN("the token"), "it has a line break");
     if (h->fault.why[0])
         return &null_value;
     buf_open(&body, &cli_heap);
@@ -104,7 +104,8 @@ static const struct jdoc *request(struct http_source *s, const char *path, const
                        f.status == 401 || f.status == 403 ? "; check the credentials" : "");
     else if (body.len && jdoc_read_large(arena_copy(&h->arena, buf_all(&body)), &h->arena, &doc,
                                          &fault) != ERR_OK)
-        collector_set_error(h, SPAN("the source"), "its answer is not JSON, or is too large");
+        import_collector_set_error(h, SPAN("the source"),
+                                   "its answer is not JSON, or is too large");
     buf_close(&body);
     s->forbidden = s->status == 403;
     return doc && !h->fault.why[0] ? doc : &null_value;
@@ -212,16 +213,17 @@ void import_read_consul(struct import_collector *h)
         const struct jdoc *session = field(&all->items[i], "Session");
         buf_reset(&value);
         if (session->type == JDOC_STRING && session->text.len)
-            collector_print_note(h, key, "is left out, because it is a lock");
+            import_collector_print_note(h, key, "is left out, because it is a lock");
         else if (import_check_consul_key(key))
-            collector_print_note(
+            import_collector_print_note(
                 h, key,
                 arena_format(&h->arena, "is left out, because %s", import_check_consul_key(key)));
-        else if (base64->type == JDOC_STRING && !base64_decode_any(base64->text, &value))
-            collector_set_error(h, key, "its value is not base64");
+        else if (base64->type == JDOC_STRING &&
+                 !base64_decode_standard_or_url(base64->text, &value))
+            import_collector_set_error(h, key, "its value is not base64");
         /* Skips Consul's folder entries. */
         else if (value.len || (key.len && key.data[key.len - 1] != '/'))
-            collector_add_text(h, SPAN_NONE, key, buf_all(&value));
+            import_collector_add_text(h, SPAN_NONE, key, buf_all(&value));
     }
     buf_close(&value);
 }
@@ -269,7 +271,7 @@ static void import_namespace(struct http_source *s, const struct apollo_cluster 
         strcmp(name, "application") == 0 ? p->app : arena_format(&h->arena, "%s/%s", p->app, name);
     if (base != p->app && !json_object_get(p->noted, base)) {
         json_object_set_new_nocheck(p->noted, base, json_true());
-        collector_print_note(
+        import_collector_print_note(
             h, span_text(base),
             is_file ? "is one text; Spring applications do not get its content as properties"
                     : arena_format(&h->arena,
@@ -282,8 +284,8 @@ static void import_namespace(struct http_source *s, const struct apollo_cluster 
         if (!is_file)
             config = ARENA_JOIN(&h->arena, config, SPAN("/"), values->items[i].name);
         for (size_t k = 0; k < json_array_size(p->environments); k++)
-            collector_add_jdoc(h, jsonr_string_to_span(json_array_get(p->environments, k)), config,
-                               &values->items[i]);
+            import_collector_add_jdoc(h, jsonr_string_to_span(json_array_get(p->environments, k)),
+                                      config, &values->items[i]);
     }
 }
 
@@ -381,7 +383,7 @@ static void import_app(struct apollo_import *a, const char *app)
 static void skip_if_unauthorized(struct apollo_import *a, const char *app)
 {
     struct import_collector *h = a->source.h;
-    struct sink_fault fault = h->fault;
+    struct sink_error fault = h->fault;
     h->fault.why[0] = 0;
     const struct jdoc *apps = request(&a->source, "/openapi/v1/apps/authorized", NULL);
     bool authorized = apps->type != JDOC_ARRAY;
@@ -391,11 +393,13 @@ static void skip_if_unauthorized(struct apollo_import *a, const char *app)
         h->fault = fault;
     } else if (option_flag(h->o, "replace") || option_flag(h->o, "follow") ||
                option_flag(h->o, "until-caught-up")) {
-        collector_set_error(h, span_text(app),
-                            "the token is not authorized for this application; authorize it, or "
-                            "choose one application with --source-prefix APP/");
+        import_collector_set_error(
+            h, span_text(app),
+            "the token is not authorized for this application; authorize it, or "
+            "choose one application with --source-prefix APP/");
     } else {
-        collector_print_note(h, span_text(app), "is left out: the token is not authorized for it");
+        import_collector_print_note(h, span_text(app),
+                                    "is left out: the token is not authorized for it");
         json_object_del(a->apps, app);
     }
 }
@@ -471,7 +475,7 @@ static const char *nacos_import_config(struct http_source *s, const char *tenant
     const char *group = text_of(s, field(item, v3 ? "groupName" : "group"));
     const char *name = arena_format(&s->h->arena, "%s/%s", group, id);
     if (span_starts(span_text(id), SPAN("cipher-"))) {
-        collector_add_secret(s->h, SPAN_NONE, span_text(name));
+        import_collector_add_secret(s->h, SPAN_NONE, span_text(name));
         return name;
     }
     if (v3)
@@ -479,7 +483,7 @@ static const char *nacos_import_config(struct http_source *s, const char *tenant
                          escaped(s, id), escaped(s, group), tenant),
                      "data");
     if (expect(s, field(item, "content"), JDOC_STRING))
-        collector_add_jdoc(s->h, SPAN_NONE, span_text(name), field(item, "content"));
+        import_collector_add_jdoc(s->h, SPAN_NONE, span_text(name), field(item, "content"));
     return name;
 }
 
@@ -508,7 +512,7 @@ void import_read_nacos(struct import_collector *h)
                                 json_true());
     }
     if (total > NACOS_CONFIGS_MAX)
-        collector_set_error(h, SPAN("the source"), "it has more than 500,000 configs");
+        import_collector_set_error(h, SPAN("the source"), "it has more than 500,000 configs");
     if (!h->fault.why[0] && (int64_t)json_object_size(names) != total)
         sink_set_error(&h->fault, false, "the list changed while it was read; try again");
     json_decref(names);

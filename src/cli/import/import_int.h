@@ -21,34 +21,35 @@ struct import_collector {
     size_t bytes;
     /* Suppresses notes on stderr, because an earlier pass over the source has printed them. */
     bool quiet;
-    struct sink_fault fault; /* once an error is recorded, no more values are added */
+    struct sink_error fault; /* once an error is recorded, no more values are added */
 };
 
 /* Each collector_add_* function adds one config. If environment is SPAN_NONE, the source has no
  * environments and --environment names the target; otherwise --environment is a filter. "${" in
  * text is escaped, because it is the application's placeholder and not a confman reference. */
-void collector_add_text(struct import_collector *h, struct span environment, struct span name,
-                        struct span value);
-void collector_add_json(struct import_collector *h, struct span environment, struct span name,
-                        struct span json);
-void collector_add_jdoc(struct import_collector *h, struct span environment, struct span name,
-                        const struct jdoc *value);
-void collector_add_bytes(struct import_collector *h, struct span environment, struct span name,
-                         struct span base64);
+void import_collector_add_text(struct import_collector *h, struct span environment,
+                               struct span name, struct span value);
+void import_collector_add_json(struct import_collector *h, struct span environment,
+                               struct span name, struct span json);
+void import_collector_add_jdoc(struct import_collector *h, struct span environment,
+                               struct span name, const struct jdoc *value);
+void import_collector_add_bytes(struct import_collector *h, struct span environment,
+                                struct span name, struct span base64);
 /* Handles a value that is encrypted at the source: adds a config that refers to a confman secret,
  * which the user must write separately. It is an error if two names map to the same secret path. */
-void collector_add_secret(struct import_collector *h, struct span environment, struct span name);
-void collector_add_flag(struct import_collector *h, struct span environment, struct span name,
-                        struct span json);
+void import_collector_add_secret(struct import_collector *h, struct span environment,
+                                 struct span name);
+void import_collector_add_flag(struct import_collector *h, struct span environment,
+                               struct span name, struct span json);
 /* Returns a name for a message. A zero byte, which would end the text, is written as \x00. */
 const char *import_printable_name(struct arena *arena, struct span name);
 /* Prints a note about the named config to stderr, but only during the first pass over the
  * source. */
-void collector_print_note(struct import_collector *h, struct span name, const char *text);
+void import_collector_print_note(struct import_collector *h, struct span name, const char *text);
 /* Records the error; returns false. */
-bool collector_set_error(struct import_collector *h, struct span name, const char *why);
+bool import_collector_set_error(struct import_collector *h, struct span name, const char *why);
 /* Encodes one environment's collected values as a JSON object. */
-void collector_encode_values(json_t *values, struct buf *out);
+void import_collector_encode_values(json_t *values, struct buf *out);
 
 /* One reader for each kind of source system. A reader that cannot read the whole source records the
  * reason in h->fault. */

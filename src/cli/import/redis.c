@@ -15,7 +15,7 @@ static void on_plain_key(void *context, struct span key, struct span value)
 {
     struct scan *s = context;
     if (value.data)
-        collector_add_text(s->h, SPAN_NONE, key, value);
+        import_collector_add_text(s->h, SPAN_NONE, key, value);
     else
         VEC_PUSH(&s->others, &cli_heap, arena_copy(&s->h->arena, key));
 }
@@ -34,12 +34,12 @@ static void on_cache_key(void *context, struct span key, struct span text)
         type = jdoc_member(doc, SPAN("type"));
     }
     if (!value)
-        collector_set_error(h, key, "it is not a JSON object with the member \"value\"");
+        import_collector_set_error(h, key, "it is not a JSON object with the member \"value\"");
     else if (type && type->type == JDOC_STRING && span_is(type->text, "bytes") &&
              value->type == JDOC_STRING)
-        collector_add_bytes(h, c.environment, c.key, value->text);
+        import_collector_add_bytes(h, c.environment, c.key, value->text);
     else
-        collector_add_jdoc(h, c.environment, c.key, value);
+        import_collector_add_jdoc(h, c.environment, c.key, value);
 }
 
 /* Imports each field of a hash as the config KEY/FIELD. A key deleted since the scan has no
@@ -53,15 +53,15 @@ static bool import_hash(struct scan *s, struct span key)
     bool good = redis_read_item(s->redis, &head);
     if (head.type == RESP_ERROR && span_starts(head.text, SPAN("WRONGTYPE"))) {
         h->fault.why[0] = 0;
-        return collector_set_error(h, key,
-                                   "only strings and hashes are imported; see --source-prefix");
+        return import_collector_set_error(
+            h, key, "only strings and hashes are imported; see --source-prefix");
     }
     buf_open(&name, &cli_heap);
     buf_span(&name, key);
     buf_u8(&name, '/');
     for (int64_t i = 0; good && i < head.n && (good = redis_read_item(s->redis, &item)); i++) {
         if (i % 2) {
-            collector_add_text(h, SPAN_NONE, buf_all(&name), item.text);
+            import_collector_add_text(h, SPAN_NONE, buf_all(&name), item.text);
             name.len = key.len + 1;
         } else {
             buf_span(&name, item.text);
@@ -76,7 +76,7 @@ void import_read_redis(struct import_collector *h)
     const struct options *o = h->o;
     struct scan s = { .h = h };
     if (option_text(o, "format") && strcmp(option_text(o, "format"), "cache") != 0)
-        collector_set_error(h, SPAN("--format"), "the only format for Redis is cache");
+        import_collector_set_error(h, SPAN("--format"), "the only format for Redis is cache");
     else
         s.redis = redis_open_url(&h->url, h->password, option_text(o, "source-cacert"),
                                  IMPORT_TIMEOUT_S, &cli_heap, &h->fault);
@@ -84,7 +84,8 @@ void import_read_redis(struct import_collector *h)
         return;
     h->fault.why[0] = 0; /* clears the error from a host that was tried earlier */
     if (redis_is_cluster(s.redis))
-        collector_set_error(h, SPAN("the source"), "importing from Redis Cluster is not supported");
+        import_collector_set_error(h, SPAN("the source"),
+                                   "importing from Redis Cluster is not supported");
     else if (option_text(o, "format"))
         (void)redis_scan(s.redis, SPAN("config:"), on_cache_key, h);
     else

@@ -93,10 +93,10 @@ static void on_name(void *context, const char *name)
     if (name[0] == '.' || r->h->fault.why[0])
         return;
     if (r->depth > DEPTH_MAX || r->files.n == FILES_MAX) {
-        collector_set_error(r->h, span_text(f.path),
-                            "at most 20,000 files, 8 folders deep, are read");
+        import_collector_set_error(r->h, span_text(f.path),
+                                   "at most 20,000 files, 8 folders deep, are read");
     } else if (stat(arena_format(arena, "%s/%s", r->h->address, f.path), &about) != 0) {
-        collector_set_error(r->h, span_text(f.path), "it cannot be read");
+        import_collector_set_error(r->h, span_text(f.path), "it cannot be read");
     } else if (S_ISDIR(about.st_mode)) {
         r->at = arena_format(arena, "%s/", f.path);
         r->folder = arena_text(arena, span_text(name));
@@ -104,8 +104,8 @@ static void on_name(void *context, const char *name)
         r->at = at;
         r->folder = folder;
     } else if (f.extension == OTHER || !S_ISREG(about.st_mode)) {
-        collector_print_note(r->h, span_text(f.path),
-                             "is left out: it is neither YAML nor properties");
+        import_collector_print_note(r->h, span_text(f.path),
+                                    "is left out: it is neither YAML nor properties");
     } else {
         f.stem = arena_text(arena, span_of(name, (size_t)(dot - name)));
         object_at(r->stems, f.stem);
@@ -117,8 +117,8 @@ static void list_folder(struct repository *r)
 {
     r->depth++;
     if (file_list(arena_format(&r->h->arena, "%s/%s", r->h->address, r->at), on_name, r) != ERR_OK)
-        collector_set_error(r->h, SPAN("the source must be a folder, such as a git clone"),
-                            file_why());
+        import_collector_set_error(r->h, SPAN("the source must be a folder, such as a git clone"),
+                                   file_why());
     r->depth--;
 }
 
@@ -175,11 +175,12 @@ static void note_merged_folders(struct repository *r)
             arena_format(arena, "%s/%s", f->application, f->profile ? f->profile : BASE);
         const char *other = json_string_value(json_object_get(seen, id));
         if (other && strcmp(other, f->folder) != 0)
-            collector_print_note(r->h, span_text(f->path),
-                                 arena_format(arena,
-                                              "is merged with a file in %s/; if these folders are "
-                                              "profiles, name them with --source-profiles",
-                                              terminal_escape(other)));
+            import_collector_print_note(
+                r->h, span_text(f->path),
+                arena_format(arena,
+                             "is merged with a file in %s/; if these folders are "
+                             "profiles, name them with --source-profiles",
+                             terminal_escape(other)));
         json_object_set_new_nocheck(seen, id, json_string_nocheck(f->folder));
     }
     json_decref(seen);
@@ -394,11 +395,12 @@ static void note_directives(struct repository *r, const struct source_file *f, j
     {
         if (span_starts(span_text(name), SPAN("spring.profiles.")) ||
             span_starts(span_text(name), SPAN("spring.config.import")))
-            collector_print_note(r->h, span_text(f->path),
-                                 arena_format(&r->h->scratch,
-                                              "%s is passed to the application, but confman does "
-                                              "not act on it; set it in the application instead",
-                                              name));
+            import_collector_print_note(
+                r->h, span_text(f->path),
+                arena_format(&r->h->scratch,
+                             "%s is passed to the application, but confman does "
+                             "not act on it; set it in the application instead",
+                             name));
     }
 }
 
@@ -428,8 +430,9 @@ static const char *add_to_profiles(struct repository *r, const struct source_fil
         if (!charge_document(r, one, document))
             return REPOSITORY_TOO_LARGE;
         if (strcmp(one, BASE) == 0)
-            collector_print_note(r->h, span_text(f->path),
-                                 "the values of the profile default will apply to all profiles");
+            import_collector_print_note(
+                r->h, span_text(f->path),
+                "the values of the profile default will apply to all profiles");
         record_number(r, one, f, document);
         add_document(r, one, f->application, document);
     }
@@ -449,12 +452,14 @@ static bool is_latin1(struct repository *r, const struct source_file *f, struct 
     bool marked = span_starts(bytes, SPAN("\xef\xbb\xbf")) ||
                   span_starts(bytes, SPAN("\xff\xfe")) || span_starts(bytes, SPAN("\xfe\xff"));
     if (marked)
-        collector_print_note(r->h, span_text(f->path),
-                             "is read as Unicode because of its byte order mark, unlike in Spring");
+        import_collector_print_note(
+            r->h, span_text(f->path),
+            "is read as Unicode because of its byte order mark, unlike in Spring");
     else if (utf8_valid(bytes))
-        collector_print_note(r->h, span_text(f->path),
-                             "looks like UTF-8, but is read as ISO 8859-1, as in Spring; write "
-                             "other characters as \\uXXXX");
+        import_collector_print_note(
+            r->h, span_text(f->path),
+            "looks like UTF-8, but is read as ISO 8859-1, as in Spring; write "
+            "other characters as \\uXXXX");
     return !marked;
 }
 
@@ -478,15 +483,16 @@ static const char *parse_file(struct repository *r, const struct source_file *f,
         }
         text = buf_all(&room);
     } else if (text_normalize_file(buf_all(&file), &room, &text, &why, &line) != ERR_OK) {
-        fault = arena_format(arena, "line %zu, column %zu: %s", line, text_end_column(text), why);
+        fault = arena_format(arena, "line %zu, column %zu: %s", line,
+                             text_column_after_last_char(text), why);
     }
     if (!fault)
         fault = f->extension == PROPERTIES
                     ? spring_parse_properties(text, SPRING_FILE_BYTES_MAX, documents, arena)
                     : spring_parse_yaml(text, SPRING_FILE_BYTES_MAX, documents, warnings, arena);
     for (size_t i = 0; !fault && i < json_array_size(warnings); i++)
-        collector_print_note(r->h, span_text(f->path),
-                             json_string_value(json_array_get(warnings, i)));
+        import_collector_print_note(r->h, span_text(f->path),
+                                    json_string_value(json_array_get(warnings, i)));
     json_decref(warnings);
     buf_close(&file);
     buf_close(&room);
@@ -504,11 +510,11 @@ static void import_file(struct repository *r, const struct source_file *f)
             fault = arena_format(&h->scratch, "document %zu: %s", i + 1, fault);
     }
     if (fault)
-        collector_set_error(h, span_text(f->path), fault);
+        import_collector_set_error(h, span_text(f->path), fault);
     else if (option_flag(h->o, "dry-run"))
-        collector_print_note(h, span_text(f->path),
-                             arena_format(&h->scratch, "application %s, profile %s", f->application,
-                                          f->profile ? f->profile : BASE));
+        import_collector_print_note(h, span_text(f->path),
+                                    arena_format(&h->scratch, "application %s, profile %s",
+                                                 f->application, f->profile ? f->profile : BASE));
     json_decref(documents);
     arena_reset(&h->scratch);
 }
@@ -531,11 +537,12 @@ static void note_spellings(struct import_collector *h, json_t *own)
                 uniform[len++] = (char)tolower((unsigned char)*at);
         const char *other = json_string_value(json_object_getn(seen, uniform, len));
         if (other && !span_equal(span_text(other), root_of(name)))
-            collector_print_note(h, root_of(name),
-                                 arena_format(&h->scratch,
-                                              "is also spelled %s; unlike with Spring's server, "
-                                              "neither overrides the other, so use one spelling",
-                                              terminal_escape(other)));
+            import_collector_print_note(
+                h, root_of(name),
+                arena_format(&h->scratch,
+                             "is also spelled %s; unlike with Spring's server, "
+                             "neither overrides the other, so use one spelling",
+                             terminal_escape(other)));
         json_object_setn_new_nocheck(seen, uniform, len,
                                      json_stringn_nocheck(name, root_len(name)));
         arena_reset(&h->scratch);
@@ -550,8 +557,8 @@ static void add_object(struct import_collector *h, const char *profile, const ch
 {
     struct buf b;
     buf_open(&b, &cli_heap);
-    collector_encode_values(members, &b);
-    collector_add_json(h, span_text(profile), span_text(key), buf_all(&b));
+    import_collector_encode_values(members, &b);
+    import_collector_add_json(h, span_text(profile), span_text(key), buf_all(&b));
     buf_close(&b);
 }
 
@@ -570,16 +577,17 @@ static void add_configs(struct import_collector *h, const char *profile, const c
         for (char *dot = key + strlen(application); (dot = strchr(dot, '.')) != NULL;)
             *dot = '/';
         if (cipher && (cipher != json || strchr(name, '/')))
-            collector_set_error(h, span_text(key),
-                                "{cipher} inside a list or map cannot be imported");
+            import_collector_set_error(h, span_text(key),
+                                       "{cipher} inside a list or map cannot be imported");
         else if (strcmp(name, NUMBERS) == 0)
-            collector_set_error(h, span_text(key), "this name is reserved; rename the property");
+            import_collector_set_error(h, span_text(key),
+                                       "this name is reserved; rename the property");
         else if (cipher)
-            collector_add_secret(h, span_text(profile), span_text(key));
+            import_collector_add_secret(h, span_text(profile), span_text(key));
         else if (strchr(name, '/'))
             json_object_set_nocheck(slashed, name, value);
         else
-            collector_add_json(h, span_text(profile), span_text(key), span_text(json));
+            import_collector_add_json(h, span_text(profile), span_text(key), span_text(json));
     }
     if (json_object_size(slashed))
         add_object(h, profile, arena_format(&h->arena, "%s/", application), slashed);
@@ -644,9 +652,10 @@ void import_read_spring(struct import_collector *h)
         }
     }
     if (!h->fault.why[0] && json_object_size(r.values) > (json_object_get(r.values, BASE) ? 1 : 0))
-        collector_print_note(h, SPAN(BASE),
-                             "Spring's clients read it with every profile, so a profile's guards "
-                             "should also list default, and cover application/");
+        import_collector_print_note(
+            h, SPAN(BASE),
+            "Spring's clients read it with every profile, so a profile's guards "
+            "should also list default, and cover application/");
     VEC_CLOSE(&r.files, &cli_heap);
     json_decref(r.stems);
     json_decref(r.profiles);

@@ -148,7 +148,7 @@ static int send_unit(struct import_state *m, const char *id, unsigned how, int64
     path_query(&path, "confirm", option_flag(m->o, "confirm") ? "true" : NULL);
     path_query(&path, "force", option_flag(m->o, "force") ? "true" : NULL);
     buf_text(&body, flags ? "{\"flags\":" : "");
-    collector_encode_values(json_object_get(m->h.units, id), &body);
+    import_collector_encode_values(json_object_get(m->h.units, id), &body);
     buf_text(&body, flags ? "}" : "");
     int status = how & SHOW ? cli_run_bulk_write(m->o, &path, buf_all(&body))
                             : cli_send_bulk_write(m->o, &path, buf_all(&body), false, &answer);
@@ -208,10 +208,10 @@ static int set_default_parent(struct import_state *m, const char *environment)
         if (!parent && !option_flag(m->o, "dry-run"))
             status = door_read(&plain, "PUT", &path, SPAN("{\"parent\":\"default\"}"), &answer);
         if (!parent || strcmp(parent, "default") != 0)
-            collector_print_note(&m->h, span_text(environment),
-                                 parent
-                                     ? "keeps its parent; make sure that it inherits from default"
-                                     : "inherits from default, as a profile does");
+            import_collector_print_note(
+                &m->h, span_text(environment),
+                parent ? "keeps its parent; make sure that it inherits from default"
+                       : "inherits from default, as a profile does");
     } else {
         cli_error(status, "the parent of the environment %s cannot be read", environment);
     }
@@ -271,7 +271,8 @@ static int read_source(struct import_state *m)
     json_decref(h->secrets);
     h->secrets = NULL;
     if (!json_object_size(h->units))
-        collector_set_error(h, SPAN("the source"), "it has nothing to import; nothing was changed");
+        import_collector_set_error(h, SPAN("the source"),
+                                   "it has nothing to import; nothing was changed");
     if (h->fault.why[0])
         return cli_error(h->fault.refused ? EXIT_REFUSED : EXIT_UNREACHABLE, "import %s: %s",
                          m->kind->name, terminal_escape(h->fault.why));

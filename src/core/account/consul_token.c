@@ -5,8 +5,9 @@
 
 enum { NAME_BYTES = 10 };
 
-bool consul_token_derive(struct span secret, void (*sha256)(struct span data, uint8_t *out),
-                         struct arena *arena, struct consul_token *out)
+bool consul_token_derive_from_secret(struct span secret,
+                                     void (*sha256)(struct span data, uint8_t *out),
+                                     struct arena *arena, struct consul_token *out)
 {
     uint8_t digest[ACCOUNT_HASH], name[2 * NAME_BYTES];
     struct buf b;

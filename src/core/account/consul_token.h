@@ -20,5 +20,6 @@ struct consul_token {
 };
 
 /* Returns false if the secret is too short, or has the form of one of confman's own tokens. */
-bool consul_token_derive(struct span secret, void (*sha256)(struct span data, uint8_t *out),
-                         struct arena *arena, struct consul_token *out) MUST_CHECK;
+bool consul_token_derive_from_secret(struct span secret,
+                                     void (*sha256)(struct span data, uint8_t *out),
+                                     struct arena *arena, struct consul_token *out) MUST_CHECK;

@@ -1,7 +1,7 @@
 /* Encodes the shared record of the certificate authority (CA) and advances its rotation. */
 #include "core/authority/authority_int.h"
 
-static void layout(struct codec *c, struct authority *a)
+static void layout(struct codec *c, struct ca_state *a)
 {
     int64_t n = (int64_t)a->n_revoked;
     format(c);
@@ -11,7 +11,7 @@ static void layout(struct codec *c, struct authority *a)
     number(c, &a->epoch);
     number(c, &a->step);
     number(c, &a->step_until_s);
-    for (struct authority_signer *s = a->signers; s < a->signers + ca_signer_count(a); s++) {
+    for (struct ca_signer *s = a->signers; s < a->signers + ca_signer_count(a); s++) {
         text(c, &s->root);
         text(c, &s->root_key);
         text(c, &s->issuer);
@@ -30,23 +30,23 @@ static void layout(struct codec *c, struct authority *a)
     }
 }
 
-bool ca_decode_state(struct span value, struct arena *arena, struct authority *out)
+bool ca_decode_state(struct span value, struct arena *arena, struct ca_state *out)
 {
     struct codec c = { .in = value };
     *out =
-        (struct authority){ .revoked = ARENA_ARRAY(arena, struct span, AUTHORITY_REVOKED_MAX),
-                            .revoked_until_s = ARENA_ARRAY(arena, int64_t, AUTHORITY_REVOKED_MAX) };
+        (struct ca_state){ .revoked = ARENA_ARRAY(arena, struct span, AUTHORITY_REVOKED_MAX),
+                           .revoked_until_s = ARENA_ARRAY(arena, int64_t, AUTHORITY_REVOKED_MAX) };
     layout(&c, out);
     return !c.bad && !c.in.len;
 }
 
-void ca_encode_state(const struct authority *a, struct buf *out)
+void ca_encode_state(const struct ca_state *a, struct buf *out)
 {
-    struct authority copy = *a;
+    struct ca_state copy = *a;
     layout(&(struct codec){ .out = out }, &copy);
 }
 
-static void join_layout(struct codec *c, struct authority_join *j)
+static void join_layout(struct codec *c, struct ca_join_token *j)
 {
     format(c);
     text(c, &j->service);
@@ -55,27 +55,27 @@ static void join_layout(struct codec *c, struct authority_join *j)
     text(c, &j->last);
 }
 
-bool ca_decode_join_token(struct span value, struct authority_join *out)
+bool ca_decode_join_token(struct span value, struct ca_join_token *out)
 {
     struct codec c = { .in = value };
     join_layout(&c, out);
     return !c.bad && !c.in.len;
 }
 
-void ca_encode_join_token(const struct authority_join *j, struct buf *out)
+void ca_encode_join_token(const struct ca_join_token *j, struct buf *out)
 {
-    struct authority_join copy = *j;
+    struct ca_join_token copy = *j;
     join_layout(&(struct codec){ .out = out }, &copy);
 }
 
 /* ---- rotation steps ---- */
 
-size_t ca_signer_count(const struct authority *a)
+size_t ca_signer_count(const struct ca_state *a)
 {
     return a->step == AUTHORITY_STEADY ? 1 : 2;
 }
 
-const struct authority_signer *ca_active_signer(const struct authority *a)
+const struct ca_signer *ca_active_signer(const struct ca_state *a)
 {
     return &a->signers[a->step == AUTHORITY_SWITCHED];
 }
@@ -91,10 +91,10 @@ struct span ca_concat_pem(struct span first, struct span second, struct arena *a
     return span_of(out, first.len + second.len);
 }
 
-void ca_build_trust_bundle(const struct authority *a, struct arena *arena,
-                           struct authority_trust *out)
+void ca_build_trust_bundle(const struct ca_state *a, struct arena *arena,
+                           struct ca_trust_bundle *out)
 {
-    const struct authority_signer *old = a->signers, *new = old + ca_signer_count(a) - 1;
+    const struct ca_signer *old = a->signers, *new = old + ca_signer_count(a) - 1;
     out->version = a->version;
     out->roots = ca_concat_pem(old->root, new->root, arena);
     out->revocations = ca_concat_pem(old->revocations, new->revocations, arena);
@@ -102,9 +102,9 @@ void ca_build_trust_bundle(const struct authority *a, struct arena *arena,
     out->renewers = ca_concat_pem(out->issuers, a->retired, arena);
 }
 
-enum authority_task ca_next_rotation_task(const struct authority *a, int64_t now_s)
+enum ca_rotation_task ca_next_rotation_task(const struct ca_state *a, int64_t now_s)
 {
-    const struct authority_signer *s = &a->signers[0];
+    const struct ca_signer *s = &a->signers[0];
     /* During a rotation, advance to the next step at the step's deadline. Advance earlier if the
      * old issuer has expired, because all certificates that it signed have then expired too. */
     if (a->step != AUTHORITY_STEADY)
@@ -118,7 +118,7 @@ enum authority_task ca_next_rotation_task(const struct authority *a, int64_t now
                                                               : AUTHORITY_WAIT;
 }
 
-void ca_advance_rotation(struct authority *a, int64_t now_s, bool forced)
+void ca_advance_rotation(struct ca_state *a, int64_t now_s, bool forced)
 {
     a->epoch++;
     /* Never move the rotation step's deadline earlier: certificates that were already issued may
@@ -133,7 +133,7 @@ void ca_advance_rotation(struct authority *a, int64_t now_s, bool forced)
     a->signers[0] = a->signers[1];
 }
 
-bool ca_is_revoked(const struct authority *a, struct span serial)
+bool ca_is_serial_revoked(const struct ca_state *a, struct span serial)
 {
     for (size_t i = 0; i < a->n_revoked; i++)
         if (span_equal(a->revoked[i], serial))
@@ -141,12 +141,12 @@ bool ca_is_revoked(const struct authority *a, struct span serial)
     return false;
 }
 
-bool ca_revoke_serial(struct authority *a, struct span serial, int64_t now_s, bool drop)
+bool ca_revoke_serial(struct ca_state *a, struct span serial, int64_t now_s, bool drop)
 {
     size_t kept = 0;
     /* Drop an expired certificate's serial number only if the list is full. Even a trusted clock
      * can be wrong, so a certificate that looks expired may still be valid. */
-    drop = drop && a->n_revoked == AUTHORITY_REVOKED_MAX && !ca_is_revoked(a, serial);
+    drop = drop && a->n_revoked == AUTHORITY_REVOKED_MAX && !ca_is_serial_revoked(a, serial);
     for (size_t i = 0; i < a->n_revoked; i++)
         if (drop && a->revoked_until_s[i] <= now_s) {
             drop = false;

@@ -38,65 +38,70 @@ enum {
 
 enum authority_step { AUTHORITY_STEADY, AUTHORITY_ANNOUNCED, AUTHORITY_SWITCHED };
 
-struct authority_signer {
+struct ca_signer {
     /* root_key is the encrypted private key; empty if the operator keeps it outside the cluster. */
     struct span root, root_key;
     struct span issuer, issuer_key, revocations;
     int64_t root_until_s, issuer_until_s;
 };
 
-struct authority {
+struct ca_state {
     struct span domain;
     int64_t ttl_s;
     int64_t version; /* incremented on every change */
     int64_t epoch;   /* incremented on every rotation step */
     int64_t step;    /* enum authority_step */
     int64_t step_until_s;
-    struct authority_signer signers[2]; /* during a rotation, [1] is the new signer */
-    struct span retired;  /* the previous issuer, whose certificates can still be renewed */
-    struct span *revoked; /* serial numbers; capacity AUTHORITY_REVOKED_MAX */
+    struct ca_signer signers[2]; /* during a rotation, [1] is the new signer */
+    struct span retired;         /* the previous issuer, whose certificates can still be renewed */
+    struct span *revoked;        /* serial numbers; capacity AUTHORITY_REVOKED_MAX */
     int64_t *revoked_until_s;
     size_t n_revoked;
 };
 
-bool ca_decode_state(struct span value, struct arena *arena, struct authority *out);
-void ca_encode_state(const struct authority *a, struct buf *out);
+bool ca_decode_state(struct span value, struct arena *arena, struct ca_state *out);
+void ca_encode_state(const struct ca_state *a, struct buf *out);
 
 /* Returns the number of signers in use: 1, or 2 during a rotation. */
-size_t ca_signer_count(const struct authority *a);
-const struct authority_signer *ca_active_signer(const struct authority *a);
-struct authority_trust {
+size_t ca_signer_count(const struct ca_state *a);
+const struct ca_signer *ca_active_signer(const struct ca_state *a);
+struct ca_trust_bundle {
     struct span roots, revocations, issuers;
     /* Issuers whose certificates can be renewed, including the retired issuer. */
     struct span renewers;
     int64_t version; /* increases whenever the roots, revocation lists or issuers change */
 };
-void ca_build_trust_bundle(const struct authority *a, struct arena *arena,
-                           struct authority_trust *out);
+void ca_build_trust_bundle(const struct ca_state *a, struct arena *arena,
+                           struct ca_trust_bundle *out);
 
-enum authority_task { AUTHORITY_WAIT, AUTHORITY_ADVANCE, AUTHORITY_NEW_ISSUER, AUTHORITY_NEW_ROOT };
-enum authority_task ca_next_rotation_task(const struct authority *a, int64_t now_s);
+enum ca_rotation_task {
+    AUTHORITY_WAIT,
+    AUTHORITY_ADVANCE,
+    AUTHORITY_NEW_ISSUER,
+    AUTHORITY_NEW_ROOT
+};
+enum ca_rotation_task ca_next_rotation_task(const struct ca_state *a, int64_t now_s);
 /* Moves the CA to the next rotation step. To start a rotation from AUTHORITY_STEADY, the caller
  * must first put the new signer in signers[1]. Set `forced` if the old issuer may be compromised.
  * Its certificates then cannot be renewed after it is removed. */
-void ca_advance_rotation(struct authority *a, int64_t now_s, bool forced);
+void ca_advance_rotation(struct ca_state *a, int64_t now_s, bool forced);
 
-bool ca_is_revoked(const struct authority *a, struct span serial);
+bool ca_is_serial_revoked(const struct ca_state *a, struct span serial);
 /* Adds a certificate's serial number to the revocation list. Returns false if the list already has
  * AUTHORITY_REVOKED_MAX other entries. If `drop` is set, a full list first makes room by removing
  * the oldest entry whose certificate has expired. */
-bool ca_revoke_serial(struct authority *a, struct span serial, int64_t now_s, bool drop);
+bool ca_revoke_serial(struct ca_state *a, struct span serial, int64_t now_s, bool drop);
 
 /* A join token's record. */
-struct authority_join {
+struct ca_join_token {
     struct span service; /* "NS/SERVICE" */
     int64_t uses, until_s;
     /* Hash of the last CSR that used this join token, so that a retry of that CSR does not count as
      * another use. */
     struct span last;
 };
-bool ca_decode_join_token(struct span value, struct authority_join *out);
-void ca_encode_join_token(const struct authority_join *j, struct buf *out);
+bool ca_decode_join_token(struct span value, struct ca_join_token *out);
+void ca_encode_join_token(const struct ca_join_token *j, struct buf *out);
 
 /* ---- regions ----
  *
@@ -114,7 +119,7 @@ enum {
     AUTHORITY_REGION_REVOKED_MAX = 100,
 };
 
-struct authority_issuer {
+struct ca_regional_issuer {
     /* Hash of the shared (all-region) issuer that this regional issuer belongs to. */
     int64_t parent;
     struct span certificate, key, revocations;
@@ -123,7 +128,7 @@ struct authority_issuer {
 };
 
 /* A region's own CA record. The fields whose names end in "_mark" are hashes. */
-struct authority_region {
+struct ca_region_record {
     struct span name;
     bool stored;     /* false if the region has no record, as with an older release */
     int64_t version; /* increases when the revocation lists that this region distributes change */
@@ -133,58 +138,59 @@ struct authority_region {
      * certificates that it issued in earlier steps expire. */
     int64_t epoch, epoch_until_s;
     int64_t done_epoch; /* the latest rotation step that all sidecars of the region have received */
-    struct authority_issuer issuers[AUTHORITY_ISSUERS_MAX];
+    struct ca_regional_issuer issuers[AUTHORITY_ISSUERS_MAX];
     /* Hashes of the issuers whose revocation lists this region distributes. */
     int64_t known[AUTHORITY_KNOWN_MAX];
     /* Serials revoked here that the home region has not stored yet. */
     struct span revoked[AUTHORITY_REGION_REVOKED_MAX];
     size_t n_issuers, n_known, n_revoked;
 };
-struct authority_regions {
-    struct authority_region *items; /* the local region comes first */
+struct ca_region_records {
+    struct ca_region_record *items; /* the local region comes first */
     size_t n;                       /* 0 if regions are not in use */
 };
 
 /* Parses a region's record. Leaves out->name unchanged. */
-bool ca_decode_region_record(struct span value, struct authority_region *out);
-void ca_encode_region_record(const struct authority_region *r, struct buf *out);
+bool ca_decode_region_record(struct span value, struct ca_region_record *out);
+void ca_encode_region_record(const struct ca_region_record *r, struct buf *out);
 
 /* Returns the region's own issuer that corresponds to the given shared (all-region) issuer, or
  * NULL. */
-const struct authority_issuer *ca_find_regional_issuer(const struct authority_region *r,
-                                                       struct span shared_issuer);
+const struct ca_regional_issuer *ca_find_regional_issuer(const struct ca_region_record *r,
+                                                         struct span shared_issuer);
 /* Adds a regional issuer. Call ca_prune_region_record first to guarantee a free slot. */
-void ca_add_regional_issuer(struct authority_region *r, struct span shared_issuer,
-                            const struct authority_signer *regional);
+void ca_add_regional_issuer(struct ca_region_record *r, struct span shared_issuer,
+                            const struct ca_signer *regional);
 /* Returns the regional issuer that signs now, or NULL if the shared issuer signs. */
-const struct authority_issuer *ca_active_regional_issuer(const struct authority *a,
-                                                         const struct authority_regions *all,
-                                                         int64_t now_s);
+const struct ca_regional_issuer *ca_active_regional_issuer(const struct ca_state *a,
+                                                           const struct ca_region_records *all,
+                                                           int64_t now_s);
 /* Adds the regional issuers and their revocation lists to the result of ca_build_trust_bundle. */
-void ca_add_regional_trust(const struct authority *a, const struct authority_regions *all,
-                           struct arena *arena, struct authority_trust *trust);
+void ca_add_regional_issuers_to_trust_bundle(const struct ca_state *a,
+                                             const struct ca_region_records *all,
+                                             struct arena *arena, struct ca_trust_bundle *trust);
 
 /* Returns false if the region's list of revoked serials is full. */
-bool ca_revoke_in_region(struct authority_region *r, struct span serial);
-bool ca_is_revoked_in_any_region(const struct authority *a, const struct authority_regions *all,
-                                 struct span serial);
-struct authority_serials {
+bool ca_revoke_serial_in_region(struct ca_region_record *r, struct span serial);
+bool ca_is_serial_revoked_in_any_region(const struct ca_state *a,
+                                        const struct ca_region_records *all, struct span serial);
+struct ca_serial_list {
     struct span *items; /* the serials revoked in any region, without duplicates */
     size_t n;
     int64_t mark; /* hash of the serials, independent of their order */
 };
-struct authority_serials ca_list_revoked_serials(const struct authority *a,
-                                                 const struct authority_regions *all,
-                                                 struct arena *arena);
+struct ca_serial_list ca_list_revoked_serials(const struct ca_state *a,
+                                              const struct ca_region_records *all,
+                                              struct arena *arena);
 
 /* Removes obsolete entries from a region's CA record. A regional issuer is obsolete once the
  * all-region issuer that it belongs to is gone from `a`. A revoked serial is obsolete once the home
  * region has stored it in `a`. */
-void ca_prune_region_record(const struct authority *a, struct authority_region *regional);
+void ca_prune_region_record(const struct ca_state *a, struct ca_region_record *regional);
 /* Updates this region's CA record from the all-region record and those of the other regions.
  * Returns true if this region can finish the current rotation step as soon as all its sidecars have
  * received that step. */
-bool ca_update_region_record(const struct authority *a, struct authority_regions *all,
+bool ca_update_region_record(const struct ca_state *a, struct ca_region_records *all,
                              int64_t now_s);
 /* True if a rotation is waiting for this region. */
-bool ca_rotation_awaits_region(const struct authority *a, const struct authority_region *r);
+bool ca_rotation_awaits_region(const struct ca_state *a, const struct ca_region_record *r);

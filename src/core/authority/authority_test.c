@@ -7,13 +7,13 @@
  * have been announced a day earlier. */
 TEST(authority_renews_itself_in_time)
 {
-    struct authority a = { .ttl_s = AUTHORITY_DAY_S };
+    struct ca_state a = { .ttl_s = AUTHORITY_DAY_S };
     int64_t stepped_s = 0, roots = 0;
-    a.signers[0] = (struct authority_signer){ .root_key = SPAN("k"),
-                                              .root_until_s = AUTHORITY_ROOT_S,
-                                              .issuer_until_s = AUTHORITY_ISSUER_S };
+    a.signers[0] = (struct ca_signer){ .root_key = SPAN("k"),
+                                       .root_until_s = AUTHORITY_ROOT_S,
+                                       .issuer_until_s = AUTHORITY_ISSUER_S };
     for (int64_t now = 0; now < 2 * AUTHORITY_ROOT_S; now += 3600) {
-        enum authority_task task = ca_next_rotation_task(&a, now);
+        enum ca_rotation_task task = ca_next_rotation_task(&a, now);
         EXPECT(ca_active_signer(&a)->issuer_until_s - now > AUTHORITY_WARN_S);
         EXPECT(ca_active_signer(&a)->issuer_until_s <= ca_active_signer(&a)->root_until_s);
         if (task == AUTHORITY_WAIT)
@@ -36,7 +36,7 @@ TEST(authority_bounds_revocations)
 {
     static struct span serials[AUTHORITY_REVOKED_MAX];
     static int64_t until_s[AUTHORITY_REVOKED_MAX], numbers[AUTHORITY_REVOKED_MAX];
-    struct authority a = { .revoked = serials, .revoked_until_s = until_s };
+    struct ca_state a = { .revoked = serials, .revoked_until_s = until_s };
     int64_t longest_s = AUTHORITY_TTL_MAX_S + AUTHORITY_GRACE_S;
     for (int i = 0; i < AUTHORITY_REVOKED_MAX; i++) {
         numbers[i] = i;
@@ -46,32 +46,32 @@ TEST(authority_bounds_revocations)
     EXPECT(!ca_revoke_serial(&a, SPAN("more"), longest_s, false));
     EXPECT(ca_revoke_serial(&a, SPAN("more"), longest_s, true));
     EXPECT(a.n_revoked == AUTHORITY_REVOKED_MAX &&
-           !ca_is_revoked(&a, span_of(numbers, sizeof(*numbers))));
+           !ca_is_serial_revoked(&a, span_of(numbers, sizeof(*numbers))));
     a.n_revoked = 1;
     EXPECT(ca_revoke_serial(&a, SPAN("more"), longest_s, true) && a.n_revoked == 2);
 }
 
-static struct authority_region two[2];
-static struct authority_regions regions = { two, 2 };
+static struct ca_region_record two[2];
+static struct ca_region_records regions = { two, 2 };
 
-static void give_issuer(struct authority_region *r, struct span shared, const char *name)
+static void give_issuer(struct ca_region_record *r, struct span shared, const char *name)
 {
     ca_add_regional_issuer(
         r, shared,
-        &(struct authority_signer){ .issuer = span_text(name), .revocations = span_text(name) });
+        &(struct ca_signer){ .issuer = span_text(name), .revocations = span_text(name) });
 }
 
 /* Runs the periodic update of the other region's leader. */
-static void update_other_region(const struct authority *a, int64_t now_s)
+static void update_other_region(const struct ca_state *a, int64_t now_s)
 {
-    struct authority_region swapped[2] = { two[1], two[0] };
-    ca_update_region_record(a, &(struct authority_regions){ swapped, 2 }, now_s);
+    struct ca_region_record swapped[2] = { two[1], two[0] };
+    ca_update_region_record(a, &(struct ca_region_records){ swapped, 2 }, now_s);
     two[1] = swapped[0];
 }
 
 TEST(authority_region_signs_when_all_have_its_list)
 {
-    struct authority a = { .ttl_s = 100, .signers[0].issuer = SPAN("S") };
+    struct ca_state a = { .ttl_s = 100, .signers[0].issuer = SPAN("S") };
     memset(two, 0, sizeof(two));
     give_issuer(&two[0], SPAN("S"), "eu");
     ca_update_region_record(&a, &regions, 1000);
@@ -83,7 +83,7 @@ TEST(authority_region_signs_when_all_have_its_list)
     give_issuer(&two[1], SPAN("S"), "us");
     ca_update_region_record(&a, &regions, 900); /* the clock was set back */
     EXPECT(two[0].version == 1001);
-    two[1] = (struct authority_region){ 0 }; /* a new region that knows no issuer yet */
+    two[1] = (struct ca_region_record){ 0 }; /* a new region that knows no issuer yet */
     EXPECT(!ca_active_regional_issuer(&a, &regions, 5100));
 }
 
@@ -91,11 +91,11 @@ TEST(authority_region_issuers_go_with_the_shared_one)
 {
     struct alloc heap;
     struct arena arena;
-    struct authority_trust trust;
+    struct ca_trust_bundle trust;
     alloc_heap(&heap);
     arena_open(&arena, &heap);
     for (int forced = 0; forced < 2; forced++) {
-        struct authority a = { .signers = { { .issuer = SPAN("S") }, { .issuer = SPAN("T") } } };
+        struct ca_state a = { .signers = { { .issuer = SPAN("S") }, { .issuer = SPAN("T") } } };
         memset(two, 0, sizeof(two));
         give_issuer(&two[0], SPAN("S"), "a");
         give_issuer(&two[1], SPAN("S"), "b");
@@ -103,7 +103,7 @@ TEST(authority_region_issuers_go_with_the_shared_one)
         for (int step = 0; step < 3; step++)
             ca_advance_rotation(&a, 0, forced);
         ca_build_trust_bundle(&a, &arena, &trust);
-        ca_add_regional_trust(&a, &regions, &arena, &trust);
+        ca_add_regional_issuers_to_trust_bundle(&a, &regions, &arena, &trust);
         EXPECT(span_is(trust.issuers, "cT") && span_is(trust.revocations, "c"));
         EXPECT(span_is(trust.renewers, forced ? "cT" : "cTSab"));
         ca_prune_region_record(&a, &two[1]);
@@ -115,13 +115,13 @@ TEST(authority_region_issuers_go_with_the_shared_one)
 TEST(authority_region_bounds_revocations)
 {
     static int numbers[AUTHORITY_REGION_REVOKED_MAX];
-    struct authority_region r = { 0 };
+    struct ca_region_record r = { 0 };
     struct span taken = span_of(numbers, sizeof(*numbers));
     for (int i = 0; i < AUTHORITY_REGION_REVOKED_MAX; i++) {
         numbers[i] = i;
-        EXPECT(ca_revoke_in_region(&r, span_of(&numbers[i], sizeof(*numbers))));
+        EXPECT(ca_revoke_serial_in_region(&r, span_of(&numbers[i], sizeof(*numbers))));
     }
-    EXPECT(ca_revoke_in_region(&r, taken) && !ca_revoke_in_region(&r, SPAN("more")));
-    ca_prune_region_record(&(struct authority){ .revoked = &taken, .n_revoked = 1 }, &r);
-    EXPECT(ca_revoke_in_region(&r, SPAN("more")));
+    EXPECT(ca_revoke_serial_in_region(&r, taken) && !ca_revoke_serial_in_region(&r, SPAN("more")));
+    ca_prune_region_record(&(struct ca_state){ .revoked = &taken, .n_revoked = 1 }, &r);
+    EXPECT(ca_revoke_serial_in_region(&r, SPAN("more")));
 }

@@ -19,7 +19,7 @@ static size_t count(struct codec *c, size_t *n, size_t max)
     return *n = c->bad ? 0 : (size_t)v;
 }
 
-static void layout(struct codec *c, struct authority_region *r)
+static void layout(struct codec *c, struct ca_region_record *r)
 {
     format(c);
     number(c, &r->version);
@@ -41,10 +41,10 @@ static void layout(struct codec *c, struct authority_region *r)
         text(c, &r->revoked[i]);
 }
 
-bool ca_decode_region_record(struct span value, struct authority_region *out)
+bool ca_decode_region_record(struct span value, struct ca_region_record *out)
 {
     struct codec c = { .in = value };
-    struct authority_region r = { .name = out->name, .stored = true };
+    struct ca_region_record r = { .name = out->name, .stored = true };
     layout(&c, &r);
     if (c.bad || c.in.len)
         return false;
@@ -52,16 +52,16 @@ bool ca_decode_region_record(struct span value, struct authority_region *out)
     return true;
 }
 
-void ca_encode_region_record(const struct authority_region *r, struct buf *out)
+void ca_encode_region_record(const struct ca_region_record *r, struct buf *out)
 {
-    struct authority_region copy = *r;
+    struct ca_region_record copy = *r;
     layout(&(struct codec){ .out = out }, &copy);
 }
 
 /* ---- issuers ---- */
 
-const struct authority_issuer *ca_find_regional_issuer(const struct authority_region *r,
-                                                       struct span shared)
+const struct ca_regional_issuer *ca_find_regional_issuer(const struct ca_region_record *r,
+                                                         struct span shared)
 {
     for (size_t i = 0; shared.len && i < r->n_issuers; i++)
         if (r->issuers[i].parent == hash_of(shared))
@@ -69,18 +69,20 @@ const struct authority_issuer *ca_find_regional_issuer(const struct authority_re
     return NULL;
 }
 
-void ca_add_regional_issuer(struct authority_region *r, struct span shared,
-                            const struct authority_signer *own)
+void ca_add_regional_issuer(struct ca_region_record *r, struct span shared,
+                            const struct ca_signer *own)
 {
     CHECK(r->n_issuers < AUTHORITY_ISSUERS_MAX && !ca_find_regional_issuer(r, shared));
-    r->issuers[r->n_issuers++] = (struct authority_issuer){ hash_of(shared), own->issuer,
-                                                            own->issuer_key, own->revocations, 0 };
+    r->issuers[r->n_issuers++] =
+        (struct ca_regional_issuer){ hash_of(shared), own->issuer, own->issuer_key,
+                                     own->revocations, 0 };
 }
 
-static bool others_know(const struct authority_regions *all, const struct authority_issuer *issuer)
+static bool others_know(const struct ca_region_records *all,
+                        const struct ca_regional_issuer *issuer)
 {
     int64_t mark = hash_of(issuer->certificate);
-    for (const struct authority_region *r = all->items + 1; r < all->items + all->n; r++) {
+    for (const struct ca_region_record *r = all->items + 1; r < all->items + all->n; r++) {
         bool knows = false;
         for (size_t i = 0; i < r->n_known; i++)
             knows |= r->known[i] == mark;
@@ -90,21 +92,22 @@ static bool others_know(const struct authority_regions *all, const struct author
     return true;
 }
 
-const struct authority_issuer *ca_active_regional_issuer(const struct authority *a,
-                                                         const struct authority_regions *all,
-                                                         int64_t now_s)
+const struct ca_regional_issuer *ca_active_regional_issuer(const struct ca_state *a,
+                                                           const struct ca_region_records *all,
+                                                           int64_t now_s)
 {
-    const struct authority_issuer *own =
+    const struct ca_regional_issuer *own =
         all->n ? ca_find_regional_issuer(all->items, ca_active_signer(a)->issuer) : NULL;
     return own && own->from_s && now_s >= own->from_s && others_know(all, own) ? own : NULL;
 }
 
-void ca_add_regional_trust(const struct authority *a, const struct authority_regions *all,
-                           struct arena *arena, struct authority_trust *trust)
+void ca_add_regional_issuers_to_trust_bundle(const struct ca_state *a,
+                                             const struct ca_region_records *all,
+                                             struct arena *arena, struct ca_trust_bundle *trust)
 {
     struct span issuers = SPAN_NONE, retired = SPAN_NONE;
-    for (const struct authority_region *r = all->items; r < all->items + all->n; r++) {
-        const struct authority_issuer *one = ca_find_regional_issuer(r, a->retired);
+    for (const struct ca_region_record *r = all->items; r < all->items + all->n; r++) {
+        const struct ca_regional_issuer *one = ca_find_regional_issuer(r, a->retired);
         if (one)
             retired = ca_concat_pem(retired, one->certificate, arena);
         for (size_t s = 0; s < ca_signer_count(a); s++) {
@@ -123,7 +126,7 @@ void ca_add_regional_trust(const struct authority *a, const struct authority_reg
 
 /* ---- revoked serials ---- */
 
-static bool has_revoked(const struct authority_region *r, struct span serial)
+static bool has_revoked(const struct ca_region_record *r, struct span serial)
 {
     for (size_t i = 0; i < r->n_revoked; i++)
         if (span_equal(r->revoked[i], serial))
@@ -131,16 +134,16 @@ static bool has_revoked(const struct authority_region *r, struct span serial)
     return false;
 }
 
-bool ca_is_revoked_in_any_region(const struct authority *a, const struct authority_regions *all,
-                                 struct span serial)
+bool ca_is_serial_revoked_in_any_region(const struct ca_state *a,
+                                        const struct ca_region_records *all, struct span serial)
 {
     for (size_t i = 0; i < all->n; i++)
         if (has_revoked(&all->items[i], serial))
             return true;
-    return ca_is_revoked(a, serial);
+    return ca_is_serial_revoked(a, serial);
 }
 
-bool ca_revoke_in_region(struct authority_region *r, struct span serial)
+bool ca_revoke_serial_in_region(struct ca_region_record *r, struct span serial)
 {
     if (has_revoked(r, serial))
         return true;
@@ -150,20 +153,19 @@ bool ca_revoke_in_region(struct authority_region *r, struct span serial)
     return true;
 }
 
-struct authority_serials ca_list_revoked_serials(const struct authority *a,
-                                                 const struct authority_regions *all,
-                                                 struct arena *arena)
+struct ca_serial_list ca_list_revoked_serials(const struct ca_state *a,
+                                              const struct ca_region_records *all,
+                                              struct arena *arena)
 {
-    struct authority_serials out = {
-        .items = ARENA_ARRAY(arena, struct span,
-                             a->n_revoked + all->n * AUTHORITY_REGION_REVOKED_MAX + 1)
-    };
+    struct ca_serial_list out = { .items = ARENA_ARRAY(
+                                      arena, struct span,
+                                      a->n_revoked + all->n * AUTHORITY_REGION_REVOKED_MAX + 1) };
     for (; out.n < a->n_revoked; out.n++)
         out.items[out.n] = a->revoked[out.n];
-    for (struct authority_regions before = { all->items, 0 }; before.n < all->n; before.n++) {
-        const struct authority_region *r = &all->items[before.n];
+    for (struct ca_region_records before = { all->items, 0 }; before.n < all->n; before.n++) {
+        const struct ca_region_record *r = &all->items[before.n];
         for (size_t i = 0; i < r->n_revoked; i++)
-            if (!ca_is_revoked_in_any_region(a, &before, r->revoked[i]))
+            if (!ca_is_serial_revoked_in_any_region(a, &before, r->revoked[i]))
                 out.items[out.n++] = r->revoked[i];
     }
     for (size_t i = 0; i < out.n; i++)
@@ -173,32 +175,32 @@ struct authority_serials ca_list_revoked_serials(const struct authority *a,
 
 /* ---- periodic updates by a region's leader ---- */
 
-void ca_prune_region_record(const struct authority *a, struct authority_region *own)
+void ca_prune_region_record(const struct ca_state *a, struct ca_region_record *own)
 {
     const struct span shared[AUTHORITY_ISSUERS_MAX] = {
         a->signers[0].issuer, a->step == AUTHORITY_STEADY ? SPAN_NONE : a->signers[1].issuer,
         a->retired
     };
-    const struct authority_region before = *own;
+    const struct ca_region_record before = *own;
     own->n_issuers = own->n_revoked = 0;
     for (size_t i = 0; i < AUTHORITY_ISSUERS_MAX; i++) {
-        const struct authority_issuer *one = ca_find_regional_issuer(&before, shared[i]);
+        const struct ca_regional_issuer *one = ca_find_regional_issuer(&before, shared[i]);
         if (one && !ca_find_regional_issuer(own, shared[i]))
             own->issuers[own->n_issuers++] = *one;
     }
     for (size_t i = 0; i < before.n_revoked; i++)
-        if (!ca_is_revoked(a, before.revoked[i]))
+        if (!ca_is_serial_revoked(a, before.revoked[i]))
             own->revoked[own->n_revoked++] = before.revoked[i];
 }
 
-static void note_issuers(const struct authority *a, struct authority_regions *all, int64_t now_s)
+static void note_issuers(const struct ca_state *a, struct ca_region_records *all, int64_t now_s)
 {
-    struct authority_region *own = all->items;
+    struct ca_region_record *own = all->items;
     int64_t mark = 0;
     own->n_known = 0;
-    for (const struct authority_region *r = all->items; r < all->items + all->n; r++)
+    for (const struct ca_region_record *r = all->items; r < all->items + all->n; r++)
         for (size_t s = 0; s < ca_signer_count(a); s++) {
-            const struct authority_issuer *one = ca_find_regional_issuer(r, a->signers[s].issuer);
+            const struct ca_regional_issuer *one = ca_find_regional_issuer(r, a->signers[s].issuer);
             if (!one || own->n_known == AUTHORITY_KNOWN_MAX)
                 continue;
             own->known[own->n_known++] = hash_of(one->certificate);
@@ -212,17 +214,16 @@ static void note_issuers(const struct authority *a, struct authority_regions *al
     own->lists_mark = mark;
 }
 
-bool ca_update_region_record(const struct authority *a, struct authority_regions *all,
-                             int64_t now_s)
+bool ca_update_region_record(const struct ca_state *a, struct ca_region_records *all, int64_t now_s)
 {
-    struct authority_region *own = all->items;
+    struct ca_region_record *own = all->items;
     CHECK(all->n > 0);
     note_issuers(a, all, now_s);
     if (own->epoch != a->epoch)
         own->epoch_until_s = now_s + a->ttl_s;
     own->epoch = a->epoch;
     int64_t until_s = own->epoch_until_s;
-    for (struct authority_issuer *i = own->issuers; i < own->issuers + own->n_issuers; i++) {
+    for (struct ca_regional_issuer *i = own->issuers; i < own->issuers + own->n_issuers; i++) {
         if (!i->from_s && others_know(all, i))
             i->from_s = now_s + a->ttl_s;
         until_s = i->from_s > until_s ? i->from_s : until_s;
@@ -230,7 +231,7 @@ bool ca_update_region_record(const struct authority *a, struct authority_regions
     return own->done_epoch != a->epoch && now_s >= until_s;
 }
 
-bool ca_rotation_awaits_region(const struct authority *a, const struct authority_region *r)
+bool ca_rotation_awaits_region(const struct ca_state *a, const struct ca_region_record *r)
 {
     return r->stored && a->step != AUTHORITY_STEADY && r->done_epoch < a->epoch;
 }

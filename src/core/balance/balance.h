@@ -78,9 +78,9 @@ struct balance_table *balance_build_table(struct balance_target *const *targets,
                                           struct alloc *alloc);
 /* Builds a table that first picks one of several tables by their shares, and takes ownership of
  * them. Tables without targets are dropped. Returns NULL if none remains. */
-struct balance_table *balance_build_split_table(struct balance_table *const *parts,
-                                                const uint32_t *shares, size_t n,
-                                                struct alloc *alloc);
+struct balance_table *balance_build_traffic_split_table(struct balance_table *const *parts,
+                                                        const uint32_t *shares, size_t n,
+                                                        struct alloc *alloc);
 void balance_free_table(struct balance_table *t);
 
 struct balance_pick_args {

@@ -208,9 +208,9 @@ struct balance_table *balance_build_table(struct balance_target *const *targets,
     return t;
 }
 
-struct balance_table *balance_build_split_table(struct balance_table *const *parts,
-                                                const uint32_t *shares, size_t n,
-                                                struct alloc *alloc)
+struct balance_table *balance_build_traffic_split_table(struct balance_table *const *parts,
+                                                        const uint32_t *shares, size_t n,
+                                                        struct alloc *alloc)
 {
     struct balance_table *t = NULL;
     for (size_t i = 0; i < n; i++) {

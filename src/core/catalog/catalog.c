@@ -118,16 +118,17 @@ void catalog_free_agent_if_unused(struct catalog *c, struct catalog_agent *a)
 
 /* ---- change notifications ---- */
 
-static struct catalog_touch *touch(struct catalog *c, struct span ns, struct span service)
+static struct catalog_invalidated_query *touch(struct catalog *c, struct span ns,
+                                               struct span service)
 {
-    struct catalog_touch t = { .ns = arena_copy(&c->told, ns),
-                               .service = arena_copy(&c->told, service) };
+    struct catalog_invalidated_query t = { .ns = arena_copy(&c->told, ns),
+                                           .service = arena_copy(&c->told, service) };
     VEC_PUSH(&c->touched, c->alloc, t);
     return &c->touched.items[c->touched.n - 1];
 }
 
 /* Returns the namespace's entry in the list of changed queries, adding it if needed. */
-static struct catalog_touch *touch_ns(struct catalog *c, struct catalog_ns *ns)
+static struct catalog_invalidated_query *touch_ns(struct catalog *c, struct catalog_ns *ns)
 {
     for (size_t i = 0; i < c->touched.n; i++)
         if (!c->touched.items[i].service.len && span_equal(c->touched.items[i].ns, ns->name))
@@ -327,7 +328,8 @@ static uint64_t id_hash(const struct catalog_key_parts *p)
     return catalog_hash(p->id, catalog_hash(p->agent, catalog_hash(p->ns, p->ns.len)) + p->id.len);
 }
 
-struct span catalog_last_tombstone_key(const struct catalog *c, const struct catalog_key_parts *p)
+struct span catalog_find_newest_tombstone_key(const struct catalog *c,
+                                              const struct catalog_key_parts *p)
 {
     const struct catalog_tombstone *t = map_get(&c->last_tombstones, id_hash(p));
     struct catalog_key_parts at;
@@ -410,7 +412,7 @@ static const struct kv_version *read_version(struct catalog *c, const struct kv 
         *revision = v->mod_revision;
     if (v && kind == CATALOG_KEY_RECORD && catalog_is_tombstone(kv_value(v)))
         add_tombstone(c, p, v);
-    return c->overlay.shadows.root ? catalog_get_through_overlay(c, kv, key) : v;
+    return c->overlay.shadows.root ? catalog_get_key_from_overlay_or_store(c, kv, key) : v;
 }
 
 /* True if the record names the same service as its key. Any other record is invalid, because
@@ -509,7 +511,8 @@ void catalog_apply_kv_changes(struct catalog *c, const struct kv *kv,
     }
 }
 
-size_t catalog_get_invalidated_queries(const struct catalog *c, const struct catalog_touch **out)
+size_t catalog_get_invalidated_queries(const struct catalog *c,
+                                       const struct catalog_invalidated_query **out)
 {
     *out = c->touched.items;
     return c->touched.n;
@@ -590,7 +593,7 @@ static void clear(struct catalog *c)
 void catalog_close(struct catalog *c)
 {
     clear(c);
-    catalog_members_close(c);
+    catalog_free_cluster_members(c);
     catalog_overlay_close(c);
     map_close(&c->last_tombstones);
     map_close(&c->named);
@@ -611,7 +614,7 @@ void catalog_begin_rebuild(struct catalog *c)
 {
     clear(c);
     c->ready = false;
-    catalog_members_reindex(c);
+    catalog_reindex_cluster_members(c);
     buf_reset(&c->at);
     buf_text(&c->at, CATALOG_SERVICES);
 }

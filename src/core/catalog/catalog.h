@@ -8,8 +8,8 @@
  *
  * The index is updated before any other subsystem learns of a change. It does not copy records but
  * points at the store's newest versions. Frequently used fields (address, port, status, tags) are
- * cached in struct catalog_instance; catalog_read_instance parses the rest on demand. Malformed
- * records are ignored, and hidden instances are left out of service lookups.
+ * cached in struct catalog_instance; catalog_read_instance_record parses the rest on demand.
+ * Malformed records are ignored, and hidden instances are left out of service lookups.
  *
  * Cluster members appear as agents in the namespace "default", each with an instance of the service
  * "consul", because Consul clients wait for that service. These instances have no keys.
@@ -79,7 +79,7 @@ struct catalog_tagged { /* an additional address with a name, like Consul's tagg
     uint16_t port;
 };
 /* Why a check's status has not changed yet, although its latest result differs. */
-enum catalog_held {
+enum catalog_status_delay_reason {
     CATALOG_NOT_HELD,
     /* Many instances timed out at once, so a second member must confirm this failure. */
     CATALOG_UNCONFIRMED,
@@ -87,7 +87,8 @@ enum catalog_held {
     CATALOG_DAMPED,
     CATALOG_HELDS
 };
-const char *catalog_status_delay_reason_text(enum catalog_held h); /* for example "unconfirmed" */
+const char *catalog_status_delay_reason_text(
+    enum catalog_status_delay_reason h); /* for example "unconfirmed" */
 
 struct catalog_check {
     struct span id, name, notes, type; /* type is "ttl" or a probe kind, such as "http" */
@@ -112,12 +113,12 @@ struct catalog_check {
      * hidden from lookups after CATALOG_HIDE_MS. */
     int64_t ttl_ms, hide_after_ms;
     enum catalog_status initial;
-    /* catalog_read_instance fills in the remaining fields from the health record. */
+    /* catalog_read_instance_record fills in the remaining fields from the health record. */
     enum catalog_status status;
     struct span output;
     int64_t since_ms; /* Unix time of the last status change; 0 if unchanged since registration */
     uint16_t failed, passed; /* consecutive results that have not changed the status yet */
-    enum catalog_held held;
+    enum catalog_status_delay_reason held;
     int64_t held_ms; /* Unix time since which a change of status has been held back */
     /* If held is CATALOG_UNCONFIRMED, the ID of the member that must confirm the failure. */
     uint64_t second;
@@ -125,11 +126,11 @@ struct catalog_check {
 #define CATALOG_SOURCE_ROOT "root"
 /* An HTTP check whose URL ends in this fragment follows no redirects. */
 #define CATALOG_NO_REDIRECTS "#no-redirects"
-bool catalog_check_follows_redirects(const struct catalog_check *c);
+bool catalog_http_check_follows_redirects(const struct catalog_check *c);
 /* Returns the check's target without the fragment CATALOG_NO_REDIRECTS. */
-struct span catalog_check_url(const struct catalog_check *c);
+struct span catalog_get_health_check_url(const struct catalog_check *c);
 
-struct catalog_change { /* a past status of a check */
+struct catalog_past_status { /* a past status of a check */
     struct span check, output;
     enum catalog_status status;
     int64_t since_ms; /* when that status began; 0 means at registration */
@@ -168,7 +169,8 @@ struct catalog_tags { /* shared by all instances with the same tags */
 enum catalog_host { CATALOG_HOST_NAME, CATALOG_IPV4, CATALOG_IPV6 };
 struct catalog_address {
     uint8_t bytes[16]; /* IPv4 uses the first 4 bytes */
-    /* An enum catalog_host; if it is CATALOG_HOST_NAME, catalog_read_instance gives the name. */
+    /* An enum catalog_host; if it is CATALOG_HOST_NAME, catalog_read_instance_record gives the
+     * name. */
     uint8_t host;
 };
 
@@ -188,10 +190,11 @@ struct catalog_instance {
     uint8_t own;
     uint8_t n_checks;
     bool hidden;
-    uint8_t held; /* the highest enum catalog_held value among the instance's checks */
+    uint8_t
+        held; /* the highest enum catalog_status_delay_reason value among the instance's checks */
     /* True if the instance has exactly one check, with the ID "service:<instance ID>". */
     bool plain;
-    struct catalog_ttl *ttl; /* linked list of the timers of its checks */
+    struct catalog_check_timer *ttl; /* linked list of the timers of its checks */
     /* passing and warning are the load-balancing weights for those two statuses. */
     uint16_t port, passing, warning;
     /* No critical check hides or deregisters the instance before this Unix time. */
@@ -271,7 +274,7 @@ void catalog_set_members(struct catalog *c, const struct catalog_member *members
 
 /* Identifies query responses that the last catalog_apply_kv_changes may have changed, so that
  * blocking queries on them can be woken. */
-struct catalog_touch {
+struct catalog_invalidated_query {
     /* Escaped as in keys. If `service` is empty, the entry is for the whole namespace, and the
      * booleans below say which of its queries are affected. */
     struct span ns, service;
@@ -279,7 +282,8 @@ struct catalog_touch {
     bool nodes;   /* true if the namespace's nodes or lists of checks may have changed */
     bool missing; /* true if the response to a query for an unknown service may have changed */
 };
-size_t catalog_get_invalidated_queries(const struct catalog *c, const struct catalog_touch **out);
+size_t catalog_get_invalidated_queries(const struct catalog *c,
+                                       const struct catalog_invalidated_query **out);
 /* Clears the list of changed responses that catalog_get_invalidated_queries returns. Call it before
  * applying provisional (uncommitted) writes. */
 void catalog_clear_invalidated_queries(struct catalog *c);
@@ -299,31 +303,32 @@ int64_t catalog_instance_mod_revision(const struct catalog_instance *i);
 /* Returns the worse of the instance's own status and its agent's status. */
 enum catalog_status catalog_instance_status(const struct catalog_instance *i);
 /* True if any key of the instance has an uncommitted value. */
-bool catalog_is_provisional(const struct catalog_instance *i);
-bool catalog_has_tag(const struct catalog_instance *i, struct span tag);
+bool catalog_instance_is_provisional(const struct catalog_instance *i);
+bool catalog_instance_has_tag(const struct catalog_instance *i, struct span tag);
 uint16_t
 catalog_instance_weight(const struct catalog_instance *i); /* the weight for its current status */
 /* Parses the instance's record and check results. The spans point into the store or the arena. */
-void catalog_read_instance(const struct catalog_instance *i, struct arena *arena,
-                           struct catalog_record *out);
+void catalog_read_instance_record(const struct catalog_instance *i, struct arena *arena,
+                                  struct catalog_record *out);
 /* Sets *out to the past statuses of the instance's checks, oldest first, and returns their
  * count. */
 size_t catalog_get_status_history(const struct catalog_instance *i, struct arena *arena,
-                                  const struct catalog_change **out);
+                                  const struct catalog_past_status **out);
 /* True if the instance itself, rather than its agent, is in maintenance. Sets *reason. */
-bool catalog_in_maintenance(const struct catalog_instance *i, struct arena *arena,
-                            struct span *reason);
+bool catalog_instance_is_in_maintenance(const struct catalog_instance *i, struct arena *arena,
+                                        struct span *reason);
 
-struct catalog_walk {
+struct catalog_iterator {
     struct tree_path path;
 };
 /* Iterates in key order over the services with a visible instance. catalog_next_service returns
  * NULL at the end. */
-void catalog_iterate_services(const struct catalog *c, struct span ns, struct catalog_walk *out);
-const struct catalog_service *catalog_next_service(struct catalog_walk *w);
+void catalog_iterate_services(const struct catalog *c, struct span ns,
+                              struct catalog_iterator *out);
+const struct catalog_service *catalog_next_service(struct catalog_iterator *w);
 /* Iterates over the agents that have an instance, or checks or maintenance of their own. */
-void catalog_iterate_agents(const struct catalog *c, struct span ns, struct catalog_walk *out);
-const struct catalog_agent *catalog_next_agent(struct catalog_walk *w);
+void catalog_iterate_agents(const struct catalog *c, struct span ns, struct catalog_iterator *out);
+const struct catalog_agent *catalog_next_agent(struct catalog_iterator *w);
 
 const struct catalog_agent *catalog_find_agent(const struct catalog *c, struct span ns,
                                                struct span address);
@@ -341,8 +346,8 @@ const struct catalog_agent *catalog_find_node_ignoring_case(const struct catalog
                                                             struct span name);
 /* Returns the part of a store key that identifies the agent with this node name, whether or not the
  * node exists. The name must not contain a slash. */
-struct span catalog_agent_key_for_node(const struct catalog *c, struct span ns, struct span name,
-                                       struct arena *arena);
+struct span catalog_node_name_to_agent_key_part(const struct catalog *c, struct span ns,
+                                                struct span name, struct arena *arena);
 /* Reads the host's own record: address, metadata, tagged addresses and checks. */
 void catalog_read_agent_record(const struct catalog_agent *a, struct arena *arena,
                                struct catalog_record *out);
@@ -353,19 +358,21 @@ struct catalog_list catalog_service_instances_with_id(const struct catalog_servi
 /* Returns the agent's newest instance with this ID, even if it is hidden, or NULL. */
 const struct catalog_instance *catalog_find_instance(const struct catalog_agent *a, struct span id);
 /* True if the host has instances of several services with this ID. */
-bool catalog_has_duplicate_id(const struct catalog_agent *a, struct span id);
+bool catalog_agent_has_duplicate_instance_id(const struct catalog_agent *a, struct span id);
 
 /* Returns any instance with this address, whichever agent registered it, or NULL. */
-const struct catalog_instance *catalog_find_by_address(const struct catalog *c, struct span ns,
-                                                       const struct catalog_address *address);
+const struct catalog_instance *
+catalog_find_instance_by_address(const struct catalog *c, struct span ns,
+                                 const struct catalog_address *address);
 /* Returns the instance with these key components, or NULL. */
-const struct catalog_instance *catalog_find_by_key(const struct catalog *c,
-                                                   const struct catalog_key_parts *p);
+const struct catalog_instance *catalog_find_instance_by_key(const struct catalog *c,
+                                                            const struct catalog_key_parts *p);
 /* Finds a check by ID among the agent's own checks and those of its instances. Returns the check's
  * owner and sets *at to the check's index, or returns NULL. */
-const struct catalog_instance *catalog_find_check(const struct catalog *c,
-                                                  const struct catalog_agent *a, struct span id,
-                                                  size_t *at, struct arena *arena);
+const struct catalog_instance *catalog_find_instance_by_check_id(const struct catalog *c,
+                                                                 const struct catalog_agent *a,
+                                                                 struct span id, size_t *at,
+                                                                 struct arena *arena);
 static inline enum catalog_status catalog_get_check_status(const struct catalog_instance *i,
                                                            size_t at)
 {
@@ -378,8 +385,8 @@ static inline enum catalog_status catalog_get_check_status(const struct catalog_
  * record counts as a heartbeat for all its checks. The caller defines the values of `via`, the
  * source of the last heartbeat; 0 means that only the record was seen. */
 
-struct catalog_ttl {
-    struct catalog_ttl *next;
+struct catalog_check_timer {
+    struct catalog_check_timer *next;
     struct catalog_instance *instance;
     int64_t heard_ms, due_ms;
     uint32_t ttl_ms;
@@ -419,9 +426,9 @@ int64_t catalog_next_ttl_expiry(const struct catalog *c);
  *
  * If NULL is returned, call again at catalog_next_ttl_expiry. That time may be now, because one
  * call examines a limited number of timers. */
-struct catalog_ttl *catalog_next_expired_ttl(struct catalog *c);
-void catalog_timer_postpone(struct catalog *c, struct catalog_ttl *t, int64_t until_ms);
-void catalog_timer_cancel(struct catalog *c, struct catalog_ttl *t);
+struct catalog_check_timer *catalog_next_expired_ttl(struct catalog *c);
+void catalog_timer_postpone(struct catalog *c, struct catalog_check_timer *t, int64_t until_ms);
+void catalog_timer_cancel(struct catalog *c, struct catalog_check_timer *t);
 
 /* ---- assignment of probes to members ----
  *
@@ -469,13 +476,13 @@ bool catalog_has_registrations(const struct catalog *c);
 int64_t catalog_next_probe_ms(const struct catalog *c);
 /* Returns a check that is due for a probe, or NULL. The caller must reschedule the check with
  * catalog_schedule_probe or catalog_retry_probe. */
-struct catalog_ttl *catalog_next_due_probe(struct catalog *c);
+struct catalog_check_timer *catalog_next_due_probe(struct catalog *c);
 /* Returns the timer of the check at index `at`, or NULL if it has none or i is NULL. */
-struct catalog_ttl *catalog_find_check_timer(const struct catalog_instance *i, size_t at);
+struct catalog_check_timer *catalog_find_check_timer(const struct catalog_instance *i, size_t at);
 /* Schedules the check's next regular probe. */
-void catalog_schedule_probe(struct catalog *c, struct catalog_ttl *t);
+void catalog_schedule_probe(struct catalog *c, struct catalog_check_timer *t);
 /* Schedules a probe within 2 seconds, unless the check's stored result changes first. */
-void catalog_retry_probe(struct catalog *c, struct catalog_ttl *t);
+void catalog_retry_probe(struct catalog *c, struct catalog_check_timer *t);
 /* True if a probe result must be stored, because it changes the check's status or counters. */
 bool catalog_must_store_probe_result(const struct catalog_instance *i, size_t at,
                                      enum catalog_status found);
@@ -488,12 +495,12 @@ bool catalog_should_store_check_output(const struct catalog *c, const struct cat
 
 /* Returns the member that must confirm a probe timeout reported by the member with ID `first`.
  * Returns `first` itself only if no other member runs probes. */
-uint64_t catalog_pick_second_prober(const struct catalog *c, const struct catalog_instance *i,
-                                    uint64_t first);
+uint64_t catalog_pick_member_to_confirm_timeout(const struct catalog *c,
+                                                const struct catalog_instance *i, uint64_t first);
 bool catalog_is_prober(const struct catalog *c, uint64_t member);
 
 /* A member's probe result for one check. When decoded, the spans point into the input. */
-struct catalog_report {
+struct catalog_probe_report {
     struct span key;  /* key of the instance's record */
     size_t at;        /* index of the check */
     int64_t revision; /* revision of the instance's registration */
@@ -506,29 +513,29 @@ struct catalog_report {
     /* True if this probe only tested the port of an instance whose heartbeat is overdue. */
     bool look;
 };
-/* Packs the check's status, its enum catalog_held and its result counters into one number, so that
- * two states can be compared. */
+/* Packs the check's status, its enum catalog_status_delay_reason and its result counters into one
+ * number, so that two states can be compared. */
 uint32_t catalog_pack_check_state(const struct catalog_check *c);
-void catalog_encode_probe_report(const struct catalog_report *f, struct buf *out);
+void catalog_encode_probe_report(const struct catalog_probe_report *f, struct buf *out);
 /* Decodes one result and advances *in. Returns false if the input is empty or malformed. */
-bool catalog_decode_probe_report(struct span *in, struct catalog_report *f);
+bool catalog_decode_probe_report(struct span *in, struct catalog_probe_report *f);
 
 /* ---- protection against mass failure; see guard.c ---- */
 
-struct catalog_guard;
-struct catalog_guard *catalog_mass_failure_guard_open(struct alloc *alloc);
-void catalog_mass_failure_guard_close(struct catalog_guard *g);
+struct catalog_mass_failure_guard;
+struct catalog_mass_failure_guard *catalog_mass_failure_guard_open(struct alloc *alloc);
+void catalog_mass_failure_guard_close(struct catalog_mass_failure_guard *g);
 /* call periodically */
-void catalog_mass_failure_guard_tick(struct catalog_guard *g, int64_t now_ms);
+void catalog_mass_failure_guard_tick(struct catalog_mass_failure_guard *g, int64_t now_ms);
 /* True if one member's timed-out probe is enough to mark this instance critical, without
  * confirmation by a second member. Each service has a limit on such failures, and a true result
  * counts against it. */
-bool catalog_may_mark_critical_unconfirmed(struct catalog_guard *g,
-                                           const struct catalog_instance *i, int64_t now_ms,
-                                           int64_t wall_ms);
+bool catalog_admit_unconfirmed_probe_failure(struct catalog_mass_failure_guard *g,
+                                             const struct catalog_instance *i, int64_t now_ms,
+                                             int64_t wall_ms);
 /* True if the recovery of this flapping instance may be delayed. At most half of a service's
  * instances are delayed at a time. */
-bool catalog_may_dampen_flapping(const struct catalog_instance *i);
+bool catalog_may_delay_flapping_recovery(const struct catalog_instance *i);
 
 struct span catalog_format_member_id(uint64_t id,
                                      char out[CATALOG_MEMBER_TEXT]); /* in hexadecimal */
@@ -565,8 +572,8 @@ int64_t catalog_node_list_revision(const struct catalog *c, struct span ns);
 /* Returns the blocking-query index of a response that includes provisional (uncommitted) writes, or
  * 0 if it includes none. A committed revision R has the index R << 8, which leaves gaps, and the
  * result lies in such a gap. An empty service means the whole namespace. */
-uint64_t catalog_provisional_blocking_index(const struct catalog *c, struct span ns,
-                                            struct span service);
+uint64_t catalog_uncommitted_blocking_query_index(const struct catalog *c, struct span ns,
+                                                  struct span service);
 /* Returns the blocking-query index of a response with this revision. The index rises whenever the
  * response changes, even if the cause is a dropped provisional write. */
 uint64_t catalog_blocking_query_index(const struct catalog *c, struct span ns, struct span service,
@@ -604,7 +611,7 @@ const char *catalog_validate_record(const struct catalog_record *r, struct span 
  * has changed by the time it commits; the caller must then build it again. A transaction without
  * operations means that nothing needs to change. */
 
-struct catalog_scope {
+struct catalog_write_context {
     const struct catalog *catalog;
     const struct kv *kv;
     struct span ns;      /* the namespace as stored in keys: lower case, escaped */
@@ -623,45 +630,48 @@ struct catalog_scope {
  * Like all planning functions, returns ERR_BAD_REQUEST if the record exceeds CATALOG_RECORD_MAX or
  * CATALOG_CHECKS_MAX or is not valid UTF-8, and ERR_CHANGES if the transaction would be too
  * large. */
-enum err catalog_register(const struct catalog_scope *x, struct span id,
-                          const struct catalog_record *r, bool replace, struct txn *out) MUST_CHECK;
-/* Like catalog_register, but r replaces the old record completely. Checks get the status given in
- * r, and a difference is recorded as a status change. Maintenance is kept. */
-enum err catalog_register_overwrite(const struct catalog_scope *x, struct span id,
-                                    const struct catalog_record *r, struct txn *out) MUST_CHECK;
+enum err catalog_build_register_txn(const struct catalog_write_context *x, struct span id,
+                                    const struct catalog_record *r, bool replace,
+                                    struct txn *out) MUST_CHECK;
+/* Like catalog_build_register_txn, but r replaces the old record completely. Checks get the status
+ * given in r, and a difference is recorded as a status change. Maintenance is kept. */
+enum err catalog_build_overwrite_instance_txn(const struct catalog_write_context *x, struct span id,
+                                              const struct catalog_record *r,
+                                              struct txn *out) MUST_CHECK;
 /* Registers on behalf of another host, as Consul's catalog API does. Stores r, or keeps the current
  * record if r is NULL. Existing checks stay, and the given checks are added or replaced with their
  * given status. An empty id means the agent itself. */
-enum err catalog_register_external(const struct catalog_scope *x, struct span id,
-                                   const struct catalog_record *r,
-                                   const struct catalog_check *checks, size_t n,
-                                   struct txn *out) MUST_CHECK;
+enum err catalog_build_register_external_txn(const struct catalog_write_context *x, struct span id,
+                                             const struct catalog_record *r,
+                                             const struct catalog_check *checks, size_t n,
+                                             struct txn *out) MUST_CHECK;
 /* Builds the transaction that deregisters an instance, or the host's own record if id is empty.
  * Returns ERR_INSTANCE_NOT_FOUND for an unknown id. */
-enum err catalog_deregister(const struct catalog_scope *x, struct span id,
-                            struct txn *out) MUST_CHECK;
+enum err catalog_build_deregister_txn(const struct catalog_write_context *x, struct span id,
+                                      struct txn *out) MUST_CHECK;
 /* Builds the transaction that turns maintenance on or off for an instance, or for the whole host if
  * id is empty. Returns ERR_INSTANCE_NOT_FOUND for an unknown id. */
-enum err catalog_set_maintenance(const struct catalog_scope *x, struct span id, bool on,
-                                 struct span reason, struct txn *out) MUST_CHECK;
+enum err catalog_build_set_maintenance_txn(const struct catalog_write_context *x, struct span id,
+                                           bool on, struct span reason, struct txn *out) MUST_CHECK;
 /* Adds a check to an instance, or to the host if id is empty. Replaces the definition of a check
  * with the same ID. Returns ERR_INSTANCE_NOT_FOUND for an unknown id. */
-enum err catalog_add_check(const struct catalog_scope *x, struct span id,
-                           const struct catalog_check *check, struct txn *out) MUST_CHECK;
+enum err catalog_build_add_check_txn(const struct catalog_write_context *x, struct span id,
+                                     const struct catalog_check *check, struct txn *out) MUST_CHECK;
 /* Builds the transaction that removes a check. Returns ERR_CHECK_NOT_FOUND for an unknown check. */
-enum err catalog_remove_check(const struct catalog_scope *x, struct span check,
-                              struct txn *out) MUST_CHECK;
+enum err catalog_build_remove_check_txn(const struct catalog_write_context *x, struct span check,
+                                        struct txn *out) MUST_CHECK;
 /* Sets a check's status. The output is stored only if the status changes. If alive is set, the
  * update counts as a heartbeat and makes a hidden instance visible again. Returns
  * ERR_CHECK_NOT_FOUND for an unknown check. */
-enum err catalog_update_check(const struct catalog_scope *x, struct span check,
-                              enum catalog_status status, struct span output, bool alive,
-                              struct txn *out) MUST_CHECK;
+enum err catalog_build_update_check_txn(const struct catalog_write_context *x, struct span check,
+                                        enum catalog_status status, struct span output, bool alive,
+                                        struct txn *out) MUST_CHECK;
 /* Replaces a check's output and keeps its status. */
-enum err catalog_set_check_output(const struct catalog_scope *x, struct span check,
-                                  struct span output, struct txn *out) MUST_CHECK;
+enum err catalog_build_set_check_output_txn(const struct catalog_write_context *x,
+                                            struct span check, struct span output,
+                                            struct txn *out) MUST_CHECK;
 /* The result of a member's probe. */
-struct catalog_result {
+struct catalog_probe_result {
     struct span check;
     enum catalog_status status;
     struct span output;
@@ -674,23 +684,26 @@ struct catalog_result {
     int64_t assigned; /* the expected revision of the assignment key */
 };
 /* Applies a probe result, subject to the check's thresholds. */
-enum err catalog_store_probe_result(const struct catalog_scope *x, const struct catalog_result *r,
-                                    struct txn *out) MUST_CHECK;
+enum err catalog_build_probe_result_txn(const struct catalog_write_context *x,
+                                        const struct catalog_probe_result *r,
+                                        struct txn *out) MUST_CHECK;
 /* Moves an instance's keys to another IP address (`agent`) of the same host. If the instance is
  * already registered there, only deletes the old keys. */
-enum err catalog_move_instance(const struct catalog_scope *x, const struct catalog_instance *i,
-                               struct span agent, struct txn *out) MUST_CHECK;
+enum err catalog_build_move_instance_txn(const struct catalog_write_context *x,
+                                         const struct catalog_instance *i, struct span agent,
+                                         struct txn *out) MUST_CHECK;
 /* Builds the transaction that hides an instance from service lookups, because it has been critical
  * for too long. */
-enum err catalog_hide_instance(const struct catalog_scope *x, const struct catalog_instance *i,
-                               struct txn *out) MUST_CHECK;
+enum err catalog_build_hide_instance_txn(const struct catalog_write_context *x,
+                                         const struct catalog_instance *i,
+                                         struct txn *out) MUST_CHECK;
 
 /* ---- a client's write, independent of the API ---- */
 
 /* These values are stored in journals, so add new ones only at the end. */
 enum catalog_op {
     CATALOG_REGISTER,
-    CATALOG_PUT, /* registers on behalf of another host; see catalog_register_external */
+    CATALOG_PUT, /* registers on behalf of another host; see catalog_build_register_external_txn */
     CATALOG_DEREGISTER,
     CATALOG_MAINTAIN,
     CATALOG_CHECK_ADD,
@@ -733,14 +746,14 @@ struct catalog_write {
 
 /* Returns the instance that the write refers to, or NULL. For CHECK_REMOVE and CHECK_UPDATE, sets
  * *at to the check's index. */
-const struct catalog_instance *catalog_find_write_target(const struct catalog *c,
-                                                         const struct catalog_write *w, size_t *at,
-                                                         struct arena *arena);
+const struct catalog_instance *catalog_find_instance_for_write(const struct catalog *c,
+                                                               const struct catalog_write *w,
+                                                               size_t *at, struct arena *arena);
 struct catalog_key_parts catalog_key_parts_for_write(const struct catalog *c,
                                                      const struct catalog_write *w,
                                                      struct arena *arena);
-enum err catalog_build_write_txn(const struct catalog_scope *x, const struct catalog_write *w,
-                                 struct txn *out) MUST_CHECK;
+enum err catalog_build_write_txn(const struct catalog_write_context *x,
+                                 const struct catalog_write *w, struct txn *out) MUST_CHECK;
 
 /* ---- periodic cleanup on the leader ---- */
 
@@ -757,14 +770,15 @@ enum {
 /* Builds the transaction that hides an instance which has been critical for too long. Deregisters
  * it instead if it has been hidden for too long, or critical for its check's hide_after_ms.
  * Otherwise the transaction is empty. */
-enum err catalog_expire_instance(const struct catalog_scope *x, const struct catalog_instance *i,
-                                 struct txn *out) MUST_CHECK;
+enum err catalog_build_expire_instance_txn(const struct catalog_write_context *x,
+                                           const struct catalog_instance *i,
+                                           struct txn *out) MUST_CHECK;
 /* Builds a transaction that deletes a batch of old tombstones. A tombstone whose revision
  * determines a blocking query's index is kept, so that the index never decreases. */
-void catalog_purge_tombstones(const struct catalog_scope *x, struct txn *out);
+void catalog_build_purge_tombstones_txn(const struct catalog_write_context *x, struct txn *out);
 /* Adds a write to the transaction for each namespace whose stored service list hash is outdated. */
-void catalog_put_service_list_hashes(struct catalog *c, struct txn *out);
+void catalog_add_service_list_hashes_to_txn(struct catalog *c, struct txn *out);
 /* Provisional writes can leave this member with a higher blocking-query index than the other
  * members. Adds writes to the empty transaction `out` that make the indexes equal again. Call it
  * periodically. */
-void catalog_resync_blocking_indexes(struct catalog *c, struct txn *out);
+void catalog_build_query_index_resync_txn(struct catalog *c, struct txn *out);

@@ -36,13 +36,13 @@ static void put(struct kv *kv, struct catalog *c, struct span key, struct span v
 
 static size_t count(const struct catalog *c, struct arena *arena)
 {
-    struct catalog_walk w;
+    struct catalog_iterator w;
     struct catalog_record r;
     size_t n = 0;
     catalog_iterate_services(c, SPAN("default"), &w);
     for (const struct catalog_service *s; (s = catalog_next_service(&w));)
         for (uint32_t i = 0; i < s->instances.n; i++, n++)
-            catalog_read_instance(s->instances.items[i], arena, &r);
+            catalog_read_instance_record(s->instances.items[i], arena, &r);
     return n;
 }
 
@@ -80,8 +80,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     int64_t ago;
     rest = span_of(data, size);
     while (catalog_decode_heartbeat(&rest, &place, &at, &ago))
-        if (catalog_find_by_key(c, &place))
-            catalog_on_heartbeat(c, catalog_find_by_key(c, &place), at, ago, 1);
+        if (catalog_find_instance_by_key(c, &place))
+            catalog_on_heartbeat(c, catalog_find_instance_by_key(c, &place), at, ago, 1);
     catalog_begin_rebuild(c);
     while (catalog_rebuild_step(c, kv, 10))
         ;

@@ -29,13 +29,13 @@ enum catalog_key_kind catalog_classify_key(struct span key, struct catalog_key_p
  * it has neither. Sets *rest to the remaining JSON fields and the closing brace. */
 int64_t catalog_parse_commit_delay_ms(struct span value, struct span *rest);
 /* Compares two values, ignoring "late_ms" and "check_late_ms" in the stored one. */
-bool catalog_value_equal(struct span stored, struct span value);
+bool catalog_values_equal_except_commit_delay(struct span stored, struct span value);
 
 /* The instance-wide fields of a health record. */
 struct catalog_health {
     int64_t alive; /* store revision when the instance was last known to be alive; 0 if unknown */
     bool hidden;
-    const struct catalog_change *changes; /* past statuses, oldest first */
+    const struct catalog_past_status *changes; /* past statuses, oldest first */
     size_t n_changes;
 };
 
@@ -46,7 +46,7 @@ void catalog_change_check_status(struct catalog_check *c, struct catalog_health 
                                  enum catalog_status status, struct span output, int64_t now_ms,
                                  struct arena *arena);
 void catalog_apply_probe_result(struct catalog_check *c, struct catalog_health *h,
-                                const struct catalog_result *r, int64_t now_ms,
+                                const struct catalog_probe_result *r, int64_t now_ms,
                                 struct arena *arena);
 /* True if the check's next result must be stored even if it equals the current status. */
 bool catalog_must_store_next_probe_result(const struct catalog_check *c);
@@ -103,13 +103,13 @@ struct catalog_member_node { /* a cluster member and its agent */
 };
 
 struct catalog_heap { /* min-heap by due time */
-    VEC(struct catalog_ttl *) v;
+    VEC(struct catalog_check_timer *) v;
 };
 
-struct catalog_shadow {
+struct catalog_overlay_entry {
     struct tree_node node;
     /* Links the uncommitted values that one instance's provisional writes have produced. */
-    struct catalog_shadow *next;
+    struct catalog_overlay_entry *next;
     struct kv_version *version; /* an empty value means that the key is deleted */
     int64_t late_ms;
 };
@@ -151,7 +151,7 @@ struct catalog {
     uint64_t looks;
     struct catalog_tags **tags; /* hash table of shared tag sets */
     size_t n_tags, cap_tags;
-    VEC(struct catalog_touch) touched;
+    VEC(struct catalog_invalidated_query) touched;
     struct arena told;  /* holds the names that the entries of the `touched` array point to */
     struct arena spare; /* scratch memory for parsing one record */
     uint64_t turn;      /* incremented whenever the `touched` array is cleared */
@@ -175,7 +175,8 @@ void catalog_free_service_if_unused(struct catalog *c,
 void catalog_instance_remove(struct catalog *c, struct catalog_instance *i);
 /* Returns the key of the newest tombstone of this instance ID under any service, or an empty span.
  * Only meaningful while no instance with that ID is registered. */
-struct span catalog_last_tombstone_key(const struct catalog *c, const struct catalog_key_parts *p);
+struct span catalog_find_newest_tombstone_key(const struct catalog *c,
+                                              const struct catalog_key_parts *p);
 
 /* overlay.c */
 void catalog_overlay_open(struct catalog *c);
@@ -185,29 +186,34 @@ void catalog_overlay_close(struct catalog *c);
 #define CATALOG_FLOOR_SUFFIX "/floor"
 /* Like catalog_service_revision, for an escaped name. */
 int64_t catalog_service_revision_by_key(const struct catalog_ns *ns, struct span key);
-void catalog_put_service_list_hash(const struct catalog_ns *ns, uint64_t hash, struct txn *out);
-const struct kv_version *catalog_get_through_overlay(const struct catalog *c, const struct kv *kv,
-                                                     struct span key);
+void catalog_add_service_list_hash_to_txn(const struct catalog_ns *ns, uint64_t hash,
+                                          struct txn *out);
+const struct kv_version *catalog_get_key_from_overlay_or_store(const struct catalog *c,
+                                                               const struct kv *kv,
+                                                               struct span key);
 /* Overrides a key's committed value with an uncommitted value (a shadow), and adds the shadow to
  * *list. The index does not change until catalog_overlay_reindex is called. */
-struct catalog_shadow *catalog_overlay_put(struct catalog *c, const struct catalog_scope *x,
-                                           struct catalog_shadow **list, struct span key,
-                                           struct span value);
+struct catalog_overlay_entry *catalog_overlay_put(struct catalog *c,
+                                                  const struct catalog_write_context *x,
+                                                  struct catalog_overlay_entry **list,
+                                                  struct span key, struct span value);
 void catalog_overlay_reindex(struct catalog *c, const struct kv *kv,
-                             const struct catalog_shadow *list);
+                             const struct catalog_overlay_entry *list);
 /* Removes the uncommitted values in *list from the overlay. Pass a NULL kv if the index is empty or
  * about to be closed. */
-void catalog_overlay_remove(struct catalog *c, const struct kv *kv, struct catalog_shadow **list);
+void catalog_overlay_remove(struct catalog *c, const struct kv *kv,
+                            struct catalog_overlay_entry **list);
 
 /* Sets the address of a host that is identified by a node name. r is the host's own record, or NULL
  * if it has none. */
 void catalog_agent_set_address(struct catalog_agent *a, const struct catalog_record *r);
 
 /* Returns a check's output, truncated to CATALOG_OUTPUT_MAX bytes. */
-struct span catalog_truncate_check_output(const struct catalog_scope *x, struct span output);
+struct span catalog_truncate_check_output(const struct catalog_write_context *x,
+                                          struct span output);
 /* Extends a registration's transaction so that it also puts the instance in maintenance. An
  * existing maintenance keeps its reason. */
-enum err catalog_add_maintenance_to_txn(const struct catalog_scope *x, struct span service,
+enum err catalog_add_maintenance_to_txn(const struct catalog_write_context *x, struct span service,
                                         struct span id, struct span reason,
                                         struct txn *t) MUST_CHECK;
 
@@ -217,8 +223,8 @@ void catalog_index_checks(struct catalog *c, struct catalog_instance *i,
                           const struct catalog_record *r);
 void catalog_unindex_checks(struct catalog *c, struct catalog_instance *i);
 /* True if another instance with the same address and port was created after the revision. */
-bool catalog_is_address_reused(const struct catalog *c, const struct catalog_instance *i,
-                               int64_t revision);
+bool catalog_newer_instance_has_same_address(const struct catalog *c,
+                                             const struct catalog_instance *i, int64_t revision);
 void catalog_free_secondary_index(struct catalog *c);
 void catalog_set_instance_address(struct catalog *c, struct catalog_instance *i,
                                   const struct catalog_address *address);
@@ -257,11 +263,11 @@ void catalog_reload_prober_list(struct catalog *c, const struct kv *kv);
 
 /* members.c */
 /* Adds the cluster members to an index that was just emptied. */
-void catalog_members_reindex(struct catalog *c);
+void catalog_reindex_cluster_members(struct catalog *c);
 /* Adds a cluster member's built-in "consul" instance to its agent, unless a client has registered
  * an instance with the same service name and ID there. */
 void catalog_add_consul_server_instance(struct catalog *c, struct catalog_agent *a);
-void catalog_members_close(struct catalog *c);
+void catalog_free_cluster_members(struct catalog *c);
 
 /* list.c */
 /* Allocates an instance that is not yet in any list. */

@@ -8,7 +8,7 @@ struct fixture {
     struct kv *kv;
     struct catalog *c;
     struct arena arena;
-    const struct catalog_touch *touched;
+    const struct catalog_invalidated_query *touched;
     size_t n_touched;
 };
 
@@ -83,18 +83,18 @@ TEST(catalog_finds_instances)
     const struct catalog_instance *i = s->instances.items[1];
     EXPECT(span_is(catalog_instance_id(i), "web-1") && i->port == 80 && i->passing == 1);
     EXPECT(i->address.host == CATALOG_IPV4 && i->address.bytes[0] == 10);
-    EXPECT(catalog_has_tag(i, SPAN("blue")) && !catalog_has_tag(i, SPAN("v2")));
+    EXPECT(catalog_instance_has_tag(i, SPAN("blue")) && !catalog_instance_has_tag(i, SPAN("v2")));
     EXPECT(s->instances.items[0]->address.bytes[3] == 4);
     struct catalog_address at;
     EXPECT(catalog_parse_address(SPAN("1.2.3.4"), &at));
-    EXPECT(catalog_find_by_address(w.c, SPAN("Default"), &at) == s->instances.items[0]);
+    EXPECT(catalog_find_instance_by_address(w.c, SPAN("Default"), &at) == s->instances.items[0]);
     EXPECT(catalog_parse_address(SPAN("10.0.0.5"), &at));
-    EXPECT(catalog_find_by_address(w.c, SPAN("default"), &at) == i);
+    EXPECT(catalog_find_instance_by_address(w.c, SPAN("default"), &at) == i);
     EXPECT(catalog_parse_address(SPAN("10.0.0.6"), &at));
-    EXPECT(!catalog_find_by_address(w.c, SPAN("default"), &at));
+    EXPECT(!catalog_find_instance_by_address(w.c, SPAN("default"), &at));
     EXPECT(catalog_instance_status(i) == CATALOG_PASSING);
     struct catalog_record r;
-    catalog_read_instance(i, &w.arena, &r);
+    catalog_read_instance_record(i, &w.arena, &r);
     EXPECT(r.n_meta == 1 && span_is(r.meta[0].value, "b") && span_is(r.name, "Web"));
     const struct catalog_agent *a = catalog_find_agent(w.c, SPAN("default"), SPAN("10.0.0.5"));
     EXPECT(a && catalog_find_instance(a, SPAN("a/b")) == s->instances.items[0]);
@@ -144,7 +144,7 @@ TEST(catalog_status_is_the_worst)
     put(&w, "confman/maintenance/default/web/10.0.0.5/1", "{\"on\":true,\"reason\":\"rack\"}");
     struct span reason;
     EXPECT(catalog_instance_status(i) == CATALOG_MAINTENANCE);
-    EXPECT(catalog_in_maintenance(i, &w.arena, &reason) && span_is(reason, "rack"));
+    EXPECT(catalog_instance_is_in_maintenance(i, &w.arena, &reason) && span_is(reason, "rack"));
     put(&w, HEALTH "web/10.0.0.5/1", "{\"hidden\":true}");
     EXPECT(!service(&w, "web"));
     EXPECT(catalog_service_revision(w.c, SPAN("default"), SPAN("web")) == kv_revision(w.kv));
@@ -179,7 +179,7 @@ TEST(catalog_rebuilt_is_the_same)
     }
     EXPECT(before[7] == catalog_service_revision(w.c, SPAN("default"), SPAN("none")));
     EXPECT(catalog_service_list_revision(w.c, SPAN("default")) == kv_revision(w.kv));
-    struct catalog_walk walk;
+    struct catalog_iterator walk;
     catalog_iterate_services(w.c, SPAN("default"), &walk);
     size_t n = 0, instances = 0;
     for (const struct catalog_service *s; (s = catalog_next_service(&walk)); n++)
@@ -207,10 +207,10 @@ TEST(catalog_rebuild_keeps_the_revisions_of_a_node)
 TEST(catalog_index_with_a_shadow_is_above_that_of_older_results)
 {
     struct fixture w;
-    struct catalog_shadow *list = NULL;
+    struct catalog_overlay_entry *list = NULL;
     setup(&w);
     put(&w, ROOT "web/10.0.0.5/1", "{\"port\":1}");
-    catalog_overlay_put(w.c, &(struct catalog_scope){ .kv = w.kv }, &list,
+    catalog_overlay_put(w.c, &(struct catalog_write_context){ .kv = w.kv }, &list,
                         SPAN(ROOT "web/10.0.0.6/1"), SPAN("{}"));
     put(&w, ROOT "web/10.0.0.5/1", "{\"port\":2}");
     uint64_t older = (uint64_t)kv_revision(w.kv) << 8;
@@ -263,12 +263,13 @@ TEST(catalog_address_index_forgets_instances_of_named_nodes)
     put(&w, ROOT "/db/", "{\"address\":\"10.0.0.7\"}");
     put(&w, ROOT "pg/db/pg", "{\"name\":\"pg\"}");
     EXPECT(catalog_parse_address(SPAN("10.0.0.7"), &at));
-    EXPECT(catalog_find_by_address(w.c, SPAN("default"), &at));
+    EXPECT(catalog_find_instance_by_address(w.c, SPAN("default"), &at));
     delete_key(&w, ROOT "pg/db/pg");
-    const struct catalog_instance *node = catalog_find_by_address(w.c, SPAN("default"), &at);
+    const struct catalog_instance *node =
+        catalog_find_instance_by_address(w.c, SPAN("default"), &at);
     EXPECT(node && !node->service);
     delete_key(&w, ROOT "/db/");
-    EXPECT(!catalog_find_by_address(w.c, SPAN("default"), &at));
+    EXPECT(!catalog_find_instance_by_address(w.c, SPAN("default"), &at));
     EXPECT(teardown(&w));
 }
 
@@ -284,10 +285,10 @@ TEST(catalog_instances_that_share_an_address_leave_in_any_order)
         for (size_t i = 0; i < 3; i++)
             put(&w, keys[i], "{\"name\":\"pg\",\"address\":\"10.0.0.7\"}");
         for (size_t i = 0; i < 3; i++) {
-            EXPECT(catalog_find_by_address(w.c, SPAN("default"), &at));
+            EXPECT(catalog_find_instance_by_address(w.c, SPAN("default"), &at));
             delete_key(&w, keys[(first + i) % 3]);
         }
-        EXPECT(!catalog_find_by_address(w.c, SPAN("default"), &at));
+        EXPECT(!catalog_find_instance_by_address(w.c, SPAN("default"), &at));
     }
     EXPECT(teardown(&w));
 }

@@ -47,8 +47,8 @@ static bool is_critical_too_long(const struct catalog_instance *i, const struct 
  * Two kinds of check never deregister an instance: a check without a type, whose status is set by
  * hand, and a flapping check (CATALOG_DAMPED), whose probes already pass. A new leader first waits
  * for fresh results, because none could be stored while there was no leader. */
-static bool should_deregister(const struct catalog_scope *x, const struct catalog_instance *i,
-                              const struct catalog_check *c)
+static bool should_deregister(const struct catalog_write_context *x,
+                              const struct catalog_instance *i, const struct catalog_check *c)
 {
     return c->hide_after_ms && c->type.len && c->held != CATALOG_DAMPED &&
            is_critical_too_long(i, c, x->now_ms) &&
@@ -57,11 +57,11 @@ static bool should_deregister(const struct catalog_scope *x, const struct catalo
 
 /* Builds the deregistration of an expired instance. The transaction fails if a new check result is
  * stored first. */
-static enum err deregister(const struct catalog_scope *x, const struct catalog_instance *i,
+static enum err deregister(const struct catalog_write_context *x, const struct catalog_instance *i,
                            struct txn *out)
 {
     struct span id = catalog_instance_id(i);
-    enum err e = catalog_deregister(x, id, out);
+    enum err e = catalog_build_deregister_txn(x, id, out);
     if (e == ERR_OK)
         txn_require_mod_revision(
             out, catalog_build_key(CATALOG_HEALTH, x->ns, i->service->key, x->agent, id, x->arena),
@@ -69,8 +69,8 @@ static enum err deregister(const struct catalog_scope *x, const struct catalog_i
     return e;
 }
 
-enum err catalog_expire_instance(const struct catalog_scope *x, const struct catalog_instance *i,
-                                 struct txn *out)
+enum err catalog_build_expire_instance_txn(const struct catalog_write_context *x,
+                                           const struct catalog_instance *i, struct txn *out)
 {
     struct catalog_record r;
     bool hides = false;
@@ -79,16 +79,16 @@ enum err catalog_expire_instance(const struct catalog_scope *x, const struct cat
         return ERR_OK;
     if (i->hidden && x->now_ms - kv_updated_ms(i->health) >= CATALOG_FORGET_MS)
         return deregister(x, i, out);
-    if (x->now_ms < i->earliest_expiry_ms || catalog_is_provisional(i))
+    if (x->now_ms < i->earliest_expiry_ms || catalog_instance_is_provisional(i))
         return ERR_OK;
-    catalog_read_instance(i, x->arena, &r);
+    catalog_read_instance_record(i, x->arena, &r);
     for (size_t k = 0; k < r.n_checks; k++) {
         const struct catalog_check *c = &r.checks[k];
         if (should_deregister(x, i, c))
             return deregister(x, i, out);
         hides = hides || (!c->hide_after_ms && is_critical_too_long(i, c, x->now_ms));
     }
-    return hides && !i->hidden ? catalog_hide_instance(x, i, out) : ERR_OK;
+    return hides && !i->hidden ? catalog_build_hide_instance_txn(x, i, out) : ERR_OK;
 }
 
 /* ---- tombstones ---- */
@@ -100,7 +100,7 @@ static bool is_needed(const struct catalog_tombstone *t)
            (t->service && t->service->instances.n && revision == t->service->buried);
 }
 
-void catalog_purge_tombstones(const struct catalog_scope *x, struct txn *out)
+void catalog_build_purge_tombstones_txn(const struct catalog_write_context *x, struct txn *out)
 {
     struct tree_path path;
     const struct catalog_tombstone *t;
@@ -203,7 +203,8 @@ uint64_t catalog_decode_service_list_hash(struct span value)
     return told;
 }
 
-void catalog_put_service_list_hash(const struct catalog_ns *ns, uint64_t hash, struct txn *out)
+void catalog_add_service_list_hash_to_txn(const struct catalog_ns *ns, uint64_t hash,
+                                          struct txn *out)
 {
     struct buf key, value;
     buf_open(&key, out->arena->alloc);
@@ -214,7 +215,7 @@ void catalog_put_service_list_hash(const struct catalog_ns *ns, uint64_t hash, s
     txn_put(out, arena_take(out->arena, &key), &value);
 }
 
-void catalog_put_service_list_hashes(struct catalog *c, struct txn *out)
+void catalog_add_service_list_hashes_to_txn(struct catalog *c, struct txn *out)
 {
     struct tree_path path;
     for (; c->stale.n; c->stale.n--) {
@@ -228,5 +229,5 @@ void catalog_put_service_list_hashes(struct catalog *c, struct txn *out)
     for (const struct catalog_ns *ns;
          out->n_ops < TXN_MAX && (ns = (const struct catalog_ns *)tree_path_next(&path));)
         if (ns->listed != ns->told)
-            catalog_put_service_list_hash(ns, ns->listed, out);
+            catalog_add_service_list_hash_to_txn(ns, ns->listed, out);
 }

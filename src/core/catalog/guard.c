@@ -16,22 +16,22 @@ struct burst { /* a series of timeouts in one service */
     VEC(uint64_t) out;
 };
 
-struct catalog_guard {
+struct catalog_mass_failure_guard {
     struct alloc *alloc;
     struct map bursts;
     struct burst *first;
 };
 
-struct catalog_guard *catalog_mass_failure_guard_open(struct alloc *alloc)
+struct catalog_mass_failure_guard *catalog_mass_failure_guard_open(struct alloc *alloc)
 {
-    struct catalog_guard *g = mem_zero(alloc, sizeof(*g));
+    struct catalog_mass_failure_guard *g = mem_zero(alloc, sizeof(*g));
     g->alloc = alloc;
     map_open(&g->bursts, alloc);
     return g;
 }
 
 /* Frees the bursts whose last timeout was before before_ms. */
-static void end_bursts(struct catalog_guard *g, int64_t before_ms)
+static void end_bursts(struct catalog_mass_failure_guard *g, int64_t before_ms)
 {
     for (struct burst **at = &g->first, *b; (b = *at) != NULL;) {
         if (b->last_ms >= before_ms) {
@@ -45,14 +45,14 @@ static void end_bursts(struct catalog_guard *g, int64_t before_ms)
     }
 }
 
-void catalog_mass_failure_guard_close(struct catalog_guard *g)
+void catalog_mass_failure_guard_close(struct catalog_mass_failure_guard *g)
 {
     end_bursts(g, INT64_MAX);
     map_close(&g->bursts);
     mem_free(g->alloc, g, sizeof(*g));
 }
 
-void catalog_mass_failure_guard_tick(struct catalog_guard *g, int64_t now_ms)
+void catalog_mass_failure_guard_tick(struct catalog_mass_failure_guard *g, int64_t now_ms)
 {
     end_bursts(g, now_ms - BURST_MS);
 }
@@ -63,7 +63,7 @@ static bool failed_since(const struct catalog_instance *i, int64_t since_ms, str
     struct catalog_record r;
     if (i->own != CATALOG_CRITICAL || !i->record)
         return false;
-    catalog_read_instance(i, arena, &r);
+    catalog_read_instance_record(i, arena, &r);
     for (size_t k = 0; k < r.n_checks; k++)
         if (r.checks[k].status == CATALOG_CRITICAL && r.checks[k].since_ms >= since_ms &&
             r.checks[k].since_ms)
@@ -73,8 +73,8 @@ static bool failed_since(const struct catalog_instance *i, int64_t since_ms, str
 
 /* Initializes the counts of a burst of timeouts from the failures that were stored recently,
  * because a new leader does not have the old leader's counts. */
-static void count_recent_failures(struct catalog_guard *g, const struct catalog_service *s,
-                                  int64_t wall_ms, struct burst *b)
+static void count_recent_failures(struct catalog_mass_failure_guard *g,
+                                  const struct catalog_service *s, int64_t wall_ms, struct burst *b)
 {
     struct arena arena;
     arena_open_small(&arena, g->alloc);
@@ -89,7 +89,7 @@ static void count_recent_failures(struct catalog_guard *g, const struct catalog_
     arena_close(&arena);
 }
 
-static struct burst *burst_of(struct catalog_guard *g, const struct catalog_service *s,
+static struct burst *burst_of(struct catalog_mass_failure_guard *g, const struct catalog_service *s,
                               int64_t wall_ms)
 {
     uint64_t key = catalog_hash(s->key, catalog_hash(s->ns->name, 1));
@@ -104,9 +104,9 @@ static struct burst *burst_of(struct catalog_guard *g, const struct catalog_serv
     return b;
 }
 
-bool catalog_may_mark_critical_unconfirmed(struct catalog_guard *g,
-                                           const struct catalog_instance *i, int64_t now_ms,
-                                           int64_t wall_ms)
+bool catalog_admit_unconfirmed_probe_failure(struct catalog_mass_failure_guard *g,
+                                             const struct catalog_instance *i, int64_t now_ms,
+                                             int64_t wall_ms)
 {
     if (!i->service)
         return true;
@@ -123,7 +123,7 @@ bool catalog_may_mark_critical_unconfirmed(struct catalog_guard *g,
     return true;
 }
 
-bool catalog_may_dampen_flapping(const struct catalog_instance *i)
+bool catalog_may_delay_flapping_recovery(const struct catalog_instance *i)
 {
     size_t n = 1;
     if (!i->service)

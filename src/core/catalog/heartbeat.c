@@ -23,20 +23,20 @@ enum {
  * A heartbeat does not move its timer; the timer is postponed when it comes due. A heartbeat
  * therefore costs only one memory write. */
 
-static void heap_set(struct catalog_heap *h, size_t at, struct catalog_ttl *t)
+static void heap_set(struct catalog_heap *h, size_t at, struct catalog_check_timer *t)
 {
     h->v.items[at] = t;
     t->place = (uint32_t)at + 1;
 }
 
-static void sift_up(struct catalog_heap *h, size_t at, struct catalog_ttl *t)
+static void sift_up(struct catalog_heap *h, size_t at, struct catalog_check_timer *t)
 {
     for (; at > 0 && h->v.items[(at - 1) / 2]->due_ms > t->due_ms; at = (at - 1) / 2)
         heap_set(h, at, h->v.items[(at - 1) / 2]);
     heap_set(h, at, t);
 }
 
-static void sift_down(struct catalog_heap *h, size_t at, struct catalog_ttl *t)
+static void sift_down(struct catalog_heap *h, size_t at, struct catalog_check_timer *t)
 {
     for (size_t child; (child = 2 * at + 1) < h->v.n; at = child) {
         if (child + 1 < h->v.n && h->v.items[child + 1]->due_ms < h->v.items[child]->due_ms)
@@ -49,7 +49,7 @@ static void sift_down(struct catalog_heap *h, size_t at, struct catalog_ttl *t)
 }
 
 /* Sets the timer's due time, and inserts the timer if it is not scheduled. */
-static void schedule(struct catalog *c, struct catalog_ttl *t, int64_t due_ms)
+static void schedule(struct catalog *c, struct catalog_check_timer *t, int64_t due_ms)
 {
     struct catalog_heap *h = &c->dues[t->active];
     int64_t before = t->place ? t->due_ms : INT64_MAX;
@@ -64,13 +64,13 @@ static void schedule(struct catalog *c, struct catalog_ttl *t, int64_t due_ms)
         sift_down(h, t->place - 1, t);
 }
 
-void catalog_timer_cancel(struct catalog *c, struct catalog_ttl *t)
+void catalog_timer_cancel(struct catalog *c, struct catalog_check_timer *t)
 {
     struct catalog_heap *h = &c->dues[t->active];
     if (!t->place)
         return;
     size_t at = t->place - 1;
-    struct catalog_ttl *last = h->v.items[--h->v.n];
+    struct catalog_check_timer *last = h->v.items[--h->v.n];
     t->place = 0;
     if (last == t)
         return;
@@ -78,7 +78,7 @@ void catalog_timer_cancel(struct catalog *c, struct catalog_ttl *t)
     sift_up(h, last->place - 1, last);
 }
 
-void catalog_timer_postpone(struct catalog *c, struct catalog_ttl *t, int64_t until_ms)
+void catalog_timer_postpone(struct catalog *c, struct catalog_check_timer *t, int64_t until_ms)
 {
     schedule(c, t, until_ms);
 }
@@ -86,20 +86,20 @@ void catalog_timer_postpone(struct catalog *c, struct catalog_ttl *t, int64_t un
 /* ---- probes: each check is probed at a fixed offset within its interval ---- */
 
 /* Returns a delay below limit_ms that differs from check to check. */
-static int64_t jitter_ms(const struct catalog_ttl *t, uint32_t limit_ms)
+static int64_t jitter_ms(const struct catalog_check_timer *t, uint32_t limit_ms)
 {
     return (int64_t)((catalog_hash(kv_key(t->instance->record), t->hash) >> 16) % limit_ms);
 }
 
 /* Returns the time since the check's last scheduled probe. The schedule is based on the wall clock,
  * so it stays the same when another member takes over the check. */
-static int64_t phase_ago(const struct catalog *c, const struct catalog_ttl *t)
+static int64_t phase_ago(const struct catalog *c, const struct catalog_check_timer *t)
 {
     int64_t ago = (c->now_ms + c->wall_ms - jitter_ms(t, t->ttl_ms)) % t->ttl_ms;
     return ago < 0 ? ago + t->ttl_ms : ago;
 }
 
-void catalog_schedule_probe(struct catalog *c, struct catalog_ttl *t)
+void catalog_schedule_probe(struct catalog *c, struct catalog_check_timer *t)
 {
     t->soon = false;
     schedule(c, t, c->now_ms + t->ttl_ms - phase_ago(c, t));
@@ -108,7 +108,7 @@ void catalog_schedule_probe(struct catalog *c, struct catalog_ttl *t)
 /* Schedules another probe soon, with jitter. All checks of an instance store their results in one
  * key, so only one of several simultaneous writes succeeds. The jitter keeps the retries from
  * colliding again. */
-void catalog_retry_probe(struct catalog *c, struct catalog_ttl *t)
+void catalog_retry_probe(struct catalog *c, struct catalog_check_timer *t)
 {
     CHECK(t->active);
     t->soon = true;
@@ -118,14 +118,14 @@ void catalog_retry_probe(struct catalog *c, struct catalog_ttl *t)
 }
 
 /* Schedules an early probe, with jitter so that checks that start together do not run at once. */
-static void probe_soon(struct catalog *c, struct catalog_ttl *t)
+static void probe_soon(struct catalog *c, struct catalog_check_timer *t)
 {
     schedule(c, t, c->now_ms + jitter_ms(t, t->ttl_ms < SPREAD_MS ? t->ttl_ms : SPREAD_MS));
 }
 
 /* Updates a check's probe timer. This runs for all checks of an instance whenever any of them is
  * written, so it cancels a pending retry only if this check's own result has changed. */
-static void set_probe_timer(struct catalog *c, struct catalog_ttl *t,
+static void set_probe_timer(struct catalog *c, struct catalog_check_timer *t,
                             const struct catalog_check *check)
 {
     uint32_t state = catalog_pack_check_state(check) ^ (uint32_t)check->since_ms;
@@ -141,7 +141,7 @@ static void set_probe_timer(struct catalog *c, struct catalog_ttl *t,
 
 void catalog_schedule_reassigned_probes(struct catalog *c, const struct catalog_instance *i)
 {
-    for (struct catalog_ttl *t = i->ttl; t; t = t->next)
+    for (struct catalog_check_timer *t = i->ttl; t; t = t->next)
         if (t->active && (catalog_get_check_status(i, t->at) == CATALOG_CRITICAL || i->open ||
                           phase_ago(c, t) < CATALOG_HANDOVER_MS))
             probe_soon(c, t);
@@ -153,7 +153,7 @@ int64_t catalog_next_probe_ms(const struct catalog *c)
     return h->v.n ? h->v.items[0]->due_ms : INT64_MAX;
 }
 
-struct catalog_ttl *catalog_next_due_probe(struct catalog *c)
+struct catalog_check_timer *catalog_next_due_probe(struct catalog *c)
 {
     return catalog_next_probe_ms(c) <= c->now_ms ? c->dues[true].v.items[0] : NULL;
 }
@@ -185,8 +185,8 @@ static void charge(int64_t *whole_ms, int64_t now_ms, int64_t period_ms, int64_t
     *whole_ms = next < now_ms + burst * period_ms ? next : now_ms + burst * period_ms;
 }
 
-static void note_output(struct catalog *c, struct catalog_ttl *t, const struct catalog_check *check,
-                        bool is_new)
+static void note_output(struct catalog *c, struct catalog_check_timer *t,
+                        const struct catalog_check *check, bool is_new)
 {
     uint32_t output = hash_output(check->output), since = (uint32_t)check->since_ms;
     if (!is_new && !c->replays && output != t->output && since == t->since) {
@@ -202,7 +202,7 @@ static void note_output(struct catalog *c, struct catalog_ttl *t, const struct c
 bool catalog_should_store_check_output(const struct catalog *c, const struct catalog_instance *i,
                                        size_t at, struct span output)
 {
-    const struct catalog_ttl *t = catalog_find_check_timer(i, at);
+    const struct catalog_check_timer *t = catalog_find_check_timer(i, at);
     return t && !i->hidden &&
            t->output_ms - c->now_ms <= (int64_t)(OUTPUT_CHECK_BURST - 1) * OUTPUT_CHECK_PERIOD_MS &&
            c->output_ms - c->now_ms <=
@@ -212,20 +212,20 @@ bool catalog_should_store_check_output(const struct catalog *c, const struct cat
 
 /* ---- creating and freeing an instance's timers ---- */
 
-struct catalog_ttl *catalog_find_check_timer(const struct catalog_instance *i, size_t at)
+struct catalog_check_timer *catalog_find_check_timer(const struct catalog_instance *i, size_t at)
 {
-    struct catalog_ttl *t = i ? i->ttl : NULL;
+    struct catalog_check_timer *t = i ? i->ttl : NULL;
     while (t && t->at != at)
         t = t->next;
     return t;
 }
 
-static struct catalog_ttl *unlink_timer(struct catalog_instance *i, uint32_t hash)
+static struct catalog_check_timer *unlink_timer(struct catalog_instance *i, uint32_t hash)
 {
-    struct catalog_ttl **at = &i->ttl;
+    struct catalog_check_timer **at = &i->ttl;
     while (*at && (*at)->hash != hash)
         at = &(*at)->next;
-    struct catalog_ttl *t = *at;
+    struct catalog_check_timer *t = *at;
     if (t)
         *at = t->next;
     return t;
@@ -236,7 +236,7 @@ static struct catalog_ttl *unlink_timer(struct catalog_instance *i, uint32_t has
 void catalog_set_check_timers(struct catalog *c, struct catalog_instance *i,
                               const struct catalog_record *r, bool heard)
 {
-    struct catalog_ttl *first = NULL;
+    struct catalog_check_timer *first = NULL;
     for (size_t k = r->n_checks; k-- > 0;) {
         const struct catalog_check *check = &r->checks[k];
         bool active = check->target.len && check->interval_ms > 0;
@@ -246,7 +246,7 @@ void catalog_set_check_timers(struct catalog *c, struct catalog_instance *i,
         if (active && every < CATALOG_PROBE_INTERVAL_MS_MIN)
             every = CATALOG_PROBE_INTERVAL_MS_MIN;
         uint32_t hash = (uint32_t)hash_bytes(check->id, 0);
-        struct catalog_ttl *t = unlink_timer(i, hash);
+        struct catalog_check_timer *t = unlink_timer(i, hash);
         bool is_new = !t;
         if (is_new) {
             t = mem_zero(c->alloc, sizeof(*t));
@@ -277,7 +277,7 @@ void catalog_set_check_timers(struct catalog *c, struct catalog_instance *i,
 
 void catalog_free_check_timers(struct catalog *c, struct catalog_instance *i)
 {
-    for (struct catalog_ttl *t = i->ttl, *next; t; t = next) {
+    for (struct catalog_check_timer *t = i->ttl, *next; t; t = next) {
         next = t->next;
         catalog_timer_cancel(c, t);
         mem_free(c->alloc, t, sizeof(*t));
@@ -306,7 +306,7 @@ void catalog_set_replaying_log(struct catalog *c, bool replays)
 void catalog_on_heartbeat(struct catalog *c, const struct catalog_instance *i, size_t at,
                           int64_t ms_ago, uint8_t via)
 {
-    struct catalog_ttl *t = catalog_find_check_timer(i, at);
+    struct catalog_check_timer *t = catalog_find_check_timer(i, at);
     int64_t at_ms = ms_ago < c->now_ms ? c->now_ms - ms_ago : 0;
     if (!t || t->active || at_ms < t->heard_ms)
         return;
@@ -328,10 +328,10 @@ int64_t catalog_next_ttl_expiry(const struct catalog *c)
     return h->v.n ? h->v.items[0]->due_ms : INT64_MAX;
 }
 
-struct catalog_ttl *catalog_next_expired_ttl(struct catalog *c)
+struct catalog_check_timer *catalog_next_expired_ttl(struct catalog *c)
 {
     for (int i = 0; i < TIMERS_PER_CALL && catalog_next_ttl_expiry(c) <= c->now_ms; i++) {
-        struct catalog_ttl *t = c->dues[false].v.items[0];
+        struct catalog_check_timer *t = c->dues[false].v.items[0];
         int64_t heard = t->heard_ms ? t->heard_ms : c->floor_ms;
         if (heard + t->ttl_ms <= c->now_ms)
             return t;

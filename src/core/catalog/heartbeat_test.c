@@ -41,15 +41,16 @@ static const struct catalog_instance *add(struct fixture *w, const char *id, int
     kv_end(w->kv, &changes, &n);
     catalog_apply_kv_changes(w->c, w->kv, changes, n);
     struct catalog_key_parts place;
-    return catalog_parse_key(p.key, CATALOG_SERVICES, &place) ? catalog_find_by_key(w->c, &place)
-                                                              : NULL;
+    return catalog_parse_key(p.key, CATALOG_SERVICES, &place)
+               ? catalog_find_instance_by_key(w->c, &place)
+               : NULL;
 }
 
 /* Returns an instance whose TTL has expired at now_ms, and cancels its timer. */
 static const struct catalog_instance *expired_at(struct fixture *w, int64_t now_ms)
 {
     catalog_set_clock(w->c, now_ms);
-    struct catalog_ttl *t = catalog_next_expired_ttl(w->c);
+    struct catalog_check_timer *t = catalog_next_expired_ttl(w->c);
     if (t)
         catalog_timer_cancel(w->c, t);
     return t ? t->instance : NULL;
@@ -97,7 +98,7 @@ TEST(catalog_ttls_of_many_in_order)
     int found = 0, looks = 0;
     for (int64_t now = 1; now < 1600; looks++) {
         catalog_set_clock(w.c, now);
-        struct catalog_ttl *t = catalog_next_expired_ttl(w.c);
+        struct catalog_check_timer *t = catalog_next_expired_ttl(w.c);
         if (t) {
             EXPECT(t->due_ms >= last);
             last = t->due_ms;

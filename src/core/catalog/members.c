@@ -27,7 +27,7 @@ static struct catalog_instance *instance_of(struct catalog *c, const struct cata
 {
     struct catalog_key_parts p = { a->ns->name, SPAN(CATALOG_MEMBERS), a->text,
                                    SPAN(CATALOG_MEMBERS) };
-    return (struct catalog_instance *)(uintptr_t)catalog_find_by_key(c, &p);
+    return (struct catalog_instance *)(uintptr_t)catalog_find_instance_by_key(c, &p);
 }
 
 void catalog_add_consul_server_instance(struct catalog *c, struct catalog_agent *a)
@@ -56,13 +56,13 @@ static void index_member(struct catalog *c, struct catalog_member_node *m)
     catalog_add_consul_server_instance(c, a);
 }
 
-void catalog_members_reindex(struct catalog *c)
+void catalog_reindex_cluster_members(struct catalog *c)
 {
     for (size_t i = 0; i < c->n_members; i++)
         index_member(c, &c->members[i]);
 }
 
-void catalog_members_close(struct catalog *c)
+void catalog_free_cluster_members(struct catalog *c)
 {
     for (size_t i = 0; i < c->n_members; i++) {
         struct catalog_member *m = &c->members[i].member;
@@ -87,12 +87,12 @@ void catalog_set_members(struct catalog *c, const struct catalog_member *members
         if (!instance->record)
             catalog_instance_remove(c, instance);
     }
-    catalog_members_close(c);
+    catalog_free_cluster_members(c);
     c->members = n ? mem_zero(c->alloc, n * sizeof(*c->members)) : NULL;
     c->n_members = n;
     for (size_t i = 0; i < n; i++)
         c->members[i].member = (struct catalog_member){ .name = copy(c, members[i].name),
                                                         .address = copy(c, members[i].address),
                                                         .port = members[i].port };
-    catalog_members_reindex(c);
+    catalog_reindex_cluster_members(c);
 }

@@ -2,8 +2,8 @@
  * a name instead of an IP address. */
 #include "core/catalog/catalog_int.h"
 
-struct span catalog_agent_key_for_node(const struct catalog *c, struct span ns, struct span name,
-                                       struct arena *arena)
+struct span catalog_node_name_to_agent_key_part(const struct catalog *c, struct span ns,
+                                                struct span name, struct arena *arena)
 {
     char text[CATALOG_ADDRESS_TEXT];
     struct catalog_address a;
@@ -20,7 +20,7 @@ void catalog_read_agent_record(const struct catalog_agent *a, struct arena *aren
 {
     *out = (struct catalog_record){ .passing = 1, .warning = 1 };
     if (a->itself)
-        catalog_read_instance(a->itself, arena, out);
+        catalog_read_instance_record(a->itself, arena, out);
     if (!a->named)
         out->address = a->text;
 }
@@ -33,7 +33,7 @@ void catalog_agent_set_address(struct catalog_agent *a, const struct catalog_rec
         a->address = (struct catalog_address){ .host = CATALOG_HOST_NAME };
 }
 
-static void put_check(const struct catalog_scope *x, struct catalog_record *r,
+static void put_check(const struct catalog_write_context *x, struct catalog_record *r,
                       const struct catalog_check *check)
 {
     struct catalog_check *old = catalog_record_find_check(r, check->id), c = *check;
@@ -44,9 +44,10 @@ static void put_check(const struct catalog_scope *x, struct catalog_record *r,
     *(old ? old : &r->checks[r->n_checks++]) = c;
 }
 
-enum err catalog_register_external(const struct catalog_scope *x, struct span id,
-                                   const struct catalog_record *r,
-                                   const struct catalog_check *checks, size_t n, struct txn *out)
+enum err catalog_build_register_external_txn(const struct catalog_write_context *x, struct span id,
+                                             const struct catalog_record *r,
+                                             const struct catalog_check *checks, size_t n,
+                                             struct txn *out)
 {
     const struct catalog_agent *a = catalog_find_agent_in_ns(x->catalog, x->ns, x->agent);
     const struct catalog_instance *i = !a       ? NULL
@@ -55,7 +56,7 @@ enum err catalog_register_external(const struct catalog_scope *x, struct span id
     struct catalog_record old = { .passing = 1, .warning = 1 };
     *out = (struct txn){ .arena = x->arena };
     if (i && i->record)
-        catalog_read_instance(i, x->arena, &old);
+        catalog_read_instance_record(i, x->arena, &old);
     else if (!r && id.len)
         return ERR_INSTANCE_NOT_FOUND;
     struct catalog_record now = r ? *r : old;
@@ -65,11 +66,11 @@ enum err catalog_register_external(const struct catalog_scope *x, struct span id
         memcpy(now.checks, old.checks, old.n_checks * sizeof(*now.checks));
     for (size_t k = 0; k < n; k++)
         put_check(x, &now, &checks[k]);
-    enum err e = catalog_register_overwrite(x, id, &now, out);
+    enum err e = catalog_build_overwrite_instance_txn(x, id, &now, out);
     /* An instance that changes its service name stays in maintenance. */
     struct span reason;
     if (e == ERR_OK && i && !span_equal(old.name, now.name) &&
-        catalog_in_maintenance(i, x->arena, &reason))
+        catalog_instance_is_in_maintenance(i, x->arena, &reason))
         e = catalog_add_maintenance_to_txn(x, now.name, id, reason, out);
     return e;
 }

@@ -32,7 +32,7 @@ enum { INDEXES_PER_MEMBER = 16 };
 
 static int compare(const void *key, const struct tree_node *node)
 {
-    const struct catalog_shadow *s = (const struct catalog_shadow *)node;
+    const struct catalog_overlay_entry *s = (const struct catalog_overlay_entry *)node;
     return span_compare(*(const struct span *)key, kv_key(s->version));
 }
 
@@ -63,16 +63,17 @@ void catalog_overlay_close(struct catalog *c)
     VEC_CLOSE(&c->overlay.retired, c->alloc);
 }
 
-const struct kv_version *catalog_get_through_overlay(const struct catalog *c, const struct kv *kv,
-                                                     struct span key)
+const struct kv_version *catalog_get_key_from_overlay_or_store(const struct catalog *c,
+                                                               const struct kv *kv, struct span key)
 {
-    const struct catalog_shadow *s = (struct catalog_shadow *)tree_find(&c->overlay.shadows, &key);
+    const struct catalog_overlay_entry *s =
+        (struct catalog_overlay_entry *)tree_find(&c->overlay.shadows, &key);
     if (!s)
         return kv_get(kv, key, 0);
     return s->version->value_size ? s->version : NULL;
 }
 
-bool catalog_is_provisional(const struct catalog_instance *i)
+bool catalog_instance_is_provisional(const struct catalog_instance *i)
 {
     return kv_is_standalone_version(i->record) || kv_is_standalone_version(i->health) ||
            kv_is_standalone_version(i->maintenance);
@@ -175,8 +176,8 @@ static uint64_t query_key(const struct catalog_ns *in, struct span service)
                                           : ALL_SERVICES);
 }
 
-uint64_t catalog_provisional_blocking_index(const struct catalog *c, struct span ns,
-                                            struct span service)
+uint64_t catalog_uncommitted_blocking_query_index(const struct catalog *c, struct span ns,
+                                                  struct span service)
 {
     const struct catalog_ns *in = c->overlay.marks.n ? catalog_find_namespace(c, ns) : NULL;
     if (!in || service.len > CATALOG_NAME_MAX)
@@ -204,7 +205,7 @@ static uint64_t floor_index(const struct index_floor *f, int64_t revision)
 uint64_t catalog_blocking_query_index(const struct catalog *c, struct span ns, struct span service,
                                       int64_t revision)
 {
-    uint64_t index = catalog_provisional_blocking_index(c, ns, service);
+    uint64_t index = catalog_uncommitted_blocking_query_index(c, ns, service);
     if (index)
         return index;
     index = (uint64_t)revision << INDEX_SHIFT;
@@ -237,7 +238,7 @@ static int64_t lowest_revision(const struct catalog_ns *in, struct span service)
     return service.len ? catalog_service_revision_by_key(in, service) : in->floor;
 }
 
-void catalog_resync_blocking_indexes(struct catalog *c, struct txn *out)
+void catalog_build_query_index_resync_txn(struct catalog *c, struct txn *out)
 {
     const struct catalog_ns *lagging = NULL;
     if (!c->overlay.floors.n)
@@ -254,7 +255,7 @@ void catalog_resync_blocking_indexes(struct catalog *c, struct txn *out)
         /* Write the service list hash again with the same value, to raise the list's blocking-query
          * index on all members. If the hash is outdated, the leader corrects it later. */
         if (span_equal(service, ALL_SERVICES) && floor_is_ahead(f, in->list))
-            catalog_put_service_list_hash(in, in->told, out);
+            catalog_add_service_list_hash_to_txn(in, in->told, out);
         if (floor_is_ahead(f, lowest_revision(in, service)))
             lagging = in;
     }
@@ -276,11 +277,13 @@ void catalog_resync_blocking_indexes(struct catalog *c, struct txn *out)
 
 /* ---- changing the overlay ---- */
 
-struct catalog_shadow *catalog_overlay_put(struct catalog *c, const struct catalog_scope *x,
-                                           struct catalog_shadow **list, struct span key,
-                                           struct span value)
+struct catalog_overlay_entry *catalog_overlay_put(struct catalog *c,
+                                                  const struct catalog_write_context *x,
+                                                  struct catalog_overlay_entry **list,
+                                                  struct span key, struct span value)
 {
-    struct catalog_shadow *s = (struct catalog_shadow *)tree_find(&c->overlay.shadows, &key);
+    struct catalog_overlay_entry *s =
+        (struct catalog_overlay_entry *)tree_find(&c->overlay.shadows, &key);
     const struct kv_version *stored = kv_get(x->kv, key, 0);
     int64_t next = kv_revision(x->kv) + 1;
     struct kv_version *v = kv_alloc_standalone_version(
@@ -308,7 +311,7 @@ static void refresh(struct catalog *c, const struct kv *kv, const struct kv_vers
 }
 
 void catalog_overlay_reindex(struct catalog *c, const struct kv *kv,
-                             const struct catalog_shadow *list)
+                             const struct catalog_overlay_entry *list)
 {
     for (; list; list = list->next)
         refresh(c, kv, list->version);
@@ -318,10 +321,11 @@ void catalog_overlay_reindex(struct catalog *c, const struct kv *kv,
         kv_free_standalone_version(c->alloc, c->overlay.retired.items[--c->overlay.retired.n]);
 }
 
-void catalog_overlay_remove(struct catalog *c, const struct kv *kv, struct catalog_shadow **list)
+void catalog_overlay_remove(struct catalog *c, const struct kv *kv,
+                            struct catalog_overlay_entry **list)
 {
     while (*list) {
-        struct catalog_shadow *s = *list;
+        struct catalog_overlay_entry *s = *list;
         struct span key = kv_key(s->version);
         *list = s->next;
         tree_remove(&c->overlay.shadows, &key);

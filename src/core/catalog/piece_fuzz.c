@@ -8,7 +8,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct span piece = span_of(data, size);
     struct catalog_mirror m;
-    struct catalog_piece p;
+    struct catalog_chunk_id p;
     struct alloc heap;
     struct arena arena;
     alloc_heap(&heap);

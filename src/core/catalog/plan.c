@@ -46,13 +46,13 @@ struct draft {
 };
 enum { RECORD, HEALTH, MAINTENANCE };
 
-static void open_draft(const struct catalog_scope *x, struct span service, struct span id,
+static void open_draft(const struct catalog_write_context *x, struct span service, struct span id,
                        struct draft *d)
 {
     *d = (struct draft){ .there = false };
     for (int i = 0; i < 3; i++) {
         d->key[i] = catalog_build_key(catalog_prefixes[i], x->ns, service, x->agent, id, x->arena);
-        d->was[i] = catalog_get_through_overlay(x->catalog, x->kv, d->key[i]);
+        d->was[i] = catalog_get_key_from_overlay_or_store(x->catalog, x->kv, d->key[i]);
     }
     d->there = d->was[RECORD] && catalog_decode_record(kv_value(d->was[RECORD]), x->arena, &d->r);
     if (d->there && d->was[HEALTH])
@@ -60,7 +60,7 @@ static void open_draft(const struct catalog_scope *x, struct span service, struc
 }
 
 /* Loads the instance into the working copy d, with capacity for one more check. */
-static void open_instance(const struct catalog_scope *x, const struct catalog_instance *i,
+static void open_instance(const struct catalog_write_context *x, const struct catalog_instance *i,
                           struct draft *d)
 {
     open_draft(x, i->service ? i->service->key : SPAN_NONE, catalog_instance_id(i), d);
@@ -71,7 +71,7 @@ static void open_instance(const struct catalog_scope *x, const struct catalog_in
     d->r.checks = checks;
 }
 
-static bool maintained(const struct catalog_scope *x, const struct draft *d)
+static bool maintained(const struct catalog_write_context *x, const struct draft *d)
 {
     return d->was[MAINTENANCE] &&
            catalog_decode_maintenance(kv_value(d->was[MAINTENANCE]), x->arena, NULL);
@@ -85,7 +85,8 @@ static void write_tombstone(struct txn *p, const struct draft *d)
     delete_if_present(p, d->key[MAINTENANCE], d->was[MAINTENANCE]);
 }
 
-static struct span encode_draft(const struct catalog_scope *x, const struct draft *d, int which)
+static struct span encode_draft(const struct catalog_write_context *x, const struct draft *d,
+                                int which)
 {
     struct buf b;
     buf_open(&b, x->arena->alloc);
@@ -98,12 +99,12 @@ static struct span encode_draft(const struct catalog_scope *x, const struct draf
 
 static bool stored_equals(const struct kv_version *was, struct span now)
 {
-    return was && catalog_value_equal(kv_value(was), now);
+    return was && catalog_values_equal_except_commit_delay(kv_value(was), now);
 }
 
 /* Writes the keys that changed. The transaction compares the revisions of both the record and the
  * health key, because each new value depends on both. */
-static enum err save(const struct catalog_scope *x, const struct draft *d, struct txn *p)
+static enum err save(const struct catalog_write_context *x, const struct draft *d, struct txn *p)
 {
     struct span record = encode_draft(x, d, RECORD), health = encode_draft(x, d, HEALTH);
     struct catalog_record back;
@@ -164,8 +165,9 @@ static bool has_content(const struct catalog_record *r)
 }
 
 /* Writes the changed instance. A host's own record is deleted once it has no content. */
-static enum err save_instance(const struct catalog_scope *x, const struct catalog_instance *i,
-                              const struct draft *d, struct txn *p)
+static enum err save_instance(const struct catalog_write_context *x,
+                              const struct catalog_instance *i, const struct draft *d,
+                              struct txn *p)
 {
     if (i->service || has_content(&d->r) || maintained(x, d))
         return save(x, d, p);
@@ -176,13 +178,13 @@ static enum err save_instance(const struct catalog_scope *x, const struct catalo
 
 /* Returns the instance that owns the check, or NULL if there is none or if the owner is the
  * instance `id` itself. */
-static const struct catalog_instance *other_check_owner(const struct catalog_scope *x,
+static const struct catalog_instance *other_check_owner(const struct catalog_write_context *x,
                                                         struct span check, struct span id)
 {
     size_t at;
     const struct catalog_agent *a = catalog_find_agent_in_ns(x->catalog, x->ns, x->agent);
     const struct catalog_instance *i =
-        a ? catalog_find_check(x->catalog, a, check, &at, x->arena) : NULL;
+        a ? catalog_find_instance_by_check_id(x->catalog, a, check, &at, x->arena) : NULL;
     return i && !span_equal(catalog_instance_id(i), id) ? i : NULL;
 }
 
@@ -194,14 +196,14 @@ struct previous_owners {
 
 /* If another instance owns a check with this ID, copies that check's results into c and adds the
  * instance to the list `others`. */
-static void adopt_check(const struct catalog_scope *x, struct span id, struct catalog_check *c,
-                        struct previous_owners *others)
+static void adopt_check(const struct catalog_write_context *x, struct span id,
+                        struct catalog_check *c, struct previous_owners *others)
 {
     const struct catalog_instance *i = other_check_owner(x, c->id, id);
     struct catalog_record r;
     if (!i || others->n > CATALOG_CHECKS_MAX)
         return;
-    catalog_read_instance(i, x->arena, &r);
+    catalog_read_instance_record(i, x->arena, &r);
     copy_results(c, catalog_record_find_check(&r, c->id));
     for (size_t k = 0; k < others->n; k++)
         if (others->items[k] == i)
@@ -209,7 +211,7 @@ static void adopt_check(const struct catalog_scope *x, struct span id, struct ca
     others->items[others->n++] = i;
 }
 
-static enum err remove_adopted_checks(const struct catalog_scope *x,
+static enum err remove_adopted_checks(const struct catalog_write_context *x,
                                       const struct previous_owners *others,
                                       struct catalog_record *r, struct txn *p)
 {
@@ -230,7 +232,7 @@ static enum err remove_adopted_checks(const struct catalog_scope *x,
 /* ---- planning functions ---- */
 
 /* Deregisters the agent's instances that have the same ID under other services. */
-static enum err deregister_duplicates(const struct catalog_scope *x, struct span service,
+static enum err deregister_duplicates(const struct catalog_write_context *x, struct span service,
                                       struct span id, struct txn *p)
 {
     struct draft d;
@@ -249,8 +251,8 @@ static enum err deregister_duplicates(const struct catalog_scope *x, struct span
 }
 
 /* Combines the new record with the checks and results that are kept from the old record. */
-static enum err merge(const struct catalog_scope *x, struct span id, const struct catalog_record *r,
-                      bool replace, struct draft *d, struct txn *p)
+static enum err merge(const struct catalog_write_context *x, struct span id,
+                      const struct catalog_record *r, bool replace, struct draft *d, struct txn *p)
 {
     struct catalog_record old = d->r;
     struct previous_owners others = { .n = 0 };
@@ -288,7 +290,7 @@ static bool is_valid_name_and_id(struct span service, struct span id)
 }
 
 /* Loads the instance that has this ID, whatever its service. Returns whether there is one. */
-static bool open_by_id(const struct catalog_scope *x, struct span id, struct draft *d)
+static bool open_by_id(const struct catalog_write_context *x, struct span id, struct draft *d)
 {
     const struct catalog_agent *a = catalog_find_agent_in_ns(x->catalog, x->ns, x->agent);
     const struct catalog_instance *i = a ? catalog_find_instance(a, id) : NULL;
@@ -298,8 +300,8 @@ static bool open_by_id(const struct catalog_scope *x, struct span id, struct dra
     return d->there;
 }
 
-enum err catalog_register(const struct catalog_scope *x, struct span id,
-                          const struct catalog_record *r, bool replace, struct txn *out)
+enum err catalog_build_register_txn(const struct catalog_write_context *x, struct span id,
+                                    const struct catalog_record *r, bool replace, struct txn *out)
 {
     struct span service = catalog_escape_name(r->name, x->arena);
     struct draft d;
@@ -333,7 +335,7 @@ enum err catalog_register(const struct catalog_scope *x, struct span id,
 
 /* Applies the statuses in the new record to the existing checks, recording each difference as a
  * status change. */
-static void apply_statuses(const struct catalog_scope *x, struct catalog_record *old,
+static void apply_statuses(const struct catalog_write_context *x, struct catalog_record *old,
                            struct draft *d)
 {
     struct catalog_check *checks = ARENA_ARRAY(x->arena, struct catalog_check, d->r.n_checks + 1);
@@ -354,8 +356,8 @@ static void apply_statuses(const struct catalog_scope *x, struct catalog_record 
     d->r.checks = checks;
 }
 
-enum err catalog_register_overwrite(const struct catalog_scope *x, struct span id,
-                                    const struct catalog_record *r, struct txn *out)
+enum err catalog_build_overwrite_instance_txn(const struct catalog_write_context *x, struct span id,
+                                              const struct catalog_record *r, struct txn *out)
 {
     struct span service = catalog_escape_name(r->name, x->arena);
     struct previous_owners others = { .n = 0 };
@@ -382,7 +384,8 @@ enum err catalog_register_overwrite(const struct catalog_scope *x, struct span i
     return e == ERR_OK ? save(x, &d, out) : e;
 }
 
-static const struct catalog_instance *find_instance(const struct catalog_scope *x, struct span id)
+static const struct catalog_instance *find_instance(const struct catalog_write_context *x,
+                                                    struct span id)
 {
     const struct catalog_agent *a = catalog_find_agent_in_ns(x->catalog, x->ns, x->agent);
     const struct catalog_instance *i = !a       ? NULL
@@ -391,7 +394,8 @@ static const struct catalog_instance *find_instance(const struct catalog_scope *
     return i && i->record ? i : NULL;
 }
 
-enum err catalog_deregister(const struct catalog_scope *x, struct span id, struct txn *out)
+enum err catalog_build_deregister_txn(const struct catalog_write_context *x, struct span id,
+                                      struct txn *out)
 {
     const struct catalog_instance *i = find_instance(x, id);
     struct draft d;
@@ -403,10 +407,11 @@ enum err catalog_deregister(const struct catalog_scope *x, struct span id, struc
     return ERR_OK;
 }
 
-enum err catalog_move_instance(const struct catalog_scope *x, const struct catalog_instance *i,
-                               struct span agent, struct txn *out)
+enum err catalog_build_move_instance_txn(const struct catalog_write_context *x,
+                                         const struct catalog_instance *i, struct span agent,
+                                         struct txn *out)
 {
-    struct catalog_scope there = *x;
+    struct catalog_write_context there = *x;
     struct draft from, to;
     struct span service = i->service ? i->service->key : SPAN_NONE;
     there.agent = agent;
@@ -427,7 +432,7 @@ enum err catalog_move_instance(const struct catalog_scope *x, const struct catal
 
 /* Loads the instance into the working copy d. An empty id means the host itself, for which an empty
  * record is started if none exists. */
-static enum err open_target(const struct catalog_scope *x, struct span id, struct draft *d)
+static enum err open_target(const struct catalog_write_context *x, struct span id, struct draft *d)
 {
     const struct catalog_instance *i = find_instance(x, id);
     if (i)
@@ -441,7 +446,8 @@ static enum err open_target(const struct catalog_scope *x, struct span id, struc
     return ERR_OK;
 }
 
-static struct span maintenance_value(const struct catalog_scope *x, bool on, struct span reason)
+static struct span maintenance_value(const struct catalog_write_context *x, bool on,
+                                     struct span reason)
 {
     struct buf b;
     if (!on)
@@ -451,8 +457,8 @@ static struct span maintenance_value(const struct catalog_scope *x, bool on, str
     return arena_take(x->arena, &b);
 }
 
-enum err catalog_set_maintenance(const struct catalog_scope *x, struct span id, bool on,
-                                 struct span reason, struct txn *out)
+enum err catalog_build_set_maintenance_txn(const struct catalog_write_context *x, struct span id,
+                                           bool on, struct span reason, struct txn *out)
 {
     struct draft d;
     struct span value = maintenance_value(x, on, reason), why;
@@ -476,7 +482,7 @@ enum err catalog_set_maintenance(const struct catalog_scope *x, struct span id, 
     return ERR_OK;
 }
 
-enum err catalog_add_maintenance_to_txn(const struct catalog_scope *x, struct span service,
+enum err catalog_add_maintenance_to_txn(const struct catalog_write_context *x, struct span service,
                                         struct span id, struct span reason, struct txn *t)
 {
     struct draft d;
@@ -495,8 +501,8 @@ enum err catalog_add_maintenance_to_txn(const struct catalog_scope *x, struct sp
     return ERR_OK;
 }
 
-enum err catalog_add_check(const struct catalog_scope *x, struct span id,
-                           const struct catalog_check *check, struct txn *out)
+enum err catalog_build_add_check_txn(const struct catalog_write_context *x, struct span id,
+                                     const struct catalog_check *check, struct txn *out)
 {
     struct previous_owners others = { .n = 0 };
     struct draft d;
@@ -518,12 +524,12 @@ enum err catalog_add_check(const struct catalog_scope *x, struct span id,
 }
 
 /* Loads the instance that owns the check. Returns false if the check is unknown. */
-static bool open_check(const struct catalog_scope *x, struct span check, struct draft *d,
+static bool open_check(const struct catalog_write_context *x, struct span check, struct draft *d,
                        const struct catalog_instance **of, struct catalog_check **out)
 {
     size_t at;
     const struct catalog_agent *a = catalog_find_agent_in_ns(x->catalog, x->ns, x->agent);
-    *of = a ? catalog_find_check(x->catalog, a, check, &at, x->arena) : NULL;
+    *of = a ? catalog_find_instance_by_check_id(x->catalog, a, check, &at, x->arena) : NULL;
     if (!*of)
         return false;
     open_instance(x, *of, d);
@@ -532,7 +538,8 @@ static bool open_check(const struct catalog_scope *x, struct span check, struct 
     return true;
 }
 
-enum err catalog_remove_check(const struct catalog_scope *x, struct span check, struct txn *out)
+enum err catalog_build_remove_check_txn(const struct catalog_write_context *x, struct span check,
+                                        struct txn *out)
 {
     const struct catalog_instance *i;
     struct catalog_check *c;
@@ -545,7 +552,7 @@ enum err catalog_remove_check(const struct catalog_scope *x, struct span check, 
 }
 
 /* Truncates at a UTF-8 character boundary and appends a note, as Consul does. */
-struct span catalog_truncate_check_output(const struct catalog_scope *x, struct span output)
+struct span catalog_truncate_check_output(const struct catalog_write_context *x, struct span output)
 {
     if (output.len <= CATALOG_OUTPUT_MAX)
         return output;
@@ -555,9 +562,9 @@ struct span catalog_truncate_check_output(const struct catalog_scope *x, struct 
     return ARENA_JOIN(x->arena, kept, note);
 }
 
-enum err catalog_update_check(const struct catalog_scope *x, struct span check,
-                              enum catalog_status status, struct span output, bool alive,
-                              struct txn *out)
+enum err catalog_build_update_check_txn(const struct catalog_write_context *x, struct span check,
+                                        enum catalog_status status, struct span output, bool alive,
+                                        struct txn *out)
 {
     const struct catalog_instance *i;
     struct catalog_check *c;
@@ -578,8 +585,8 @@ enum err catalog_update_check(const struct catalog_scope *x, struct span check,
     return save(x, &d, out);
 }
 
-enum err catalog_set_check_output(const struct catalog_scope *x, struct span check,
-                                  struct span output, struct txn *out)
+enum err catalog_build_set_check_output_txn(const struct catalog_write_context *x,
+                                            struct span check, struct span output, struct txn *out)
 {
     const struct catalog_instance *i;
     struct catalog_check *c;
@@ -591,20 +598,21 @@ enum err catalog_set_check_output(const struct catalog_scope *x, struct span che
     return save(x, &d, out);
 }
 
-enum err catalog_store_probe_result(const struct catalog_scope *x, const struct catalog_result *r,
-                                    struct txn *out)
+enum err catalog_build_probe_result_txn(const struct catalog_write_context *x,
+                                        const struct catalog_probe_result *r, struct txn *out)
 {
     const struct catalog_instance *i;
     struct catalog_check *c;
     struct draft d;
-    struct catalog_result found = *r;
+    struct catalog_probe_result found = *r;
     *out = (struct txn){ .arena = x->arena };
     if (!open_check(x, r->check, &d, &i, &c))
         return ERR_CHECK_NOT_FOUND;
     found.output = catalog_truncate_check_output(x, r->output);
     bool fails = r->status == CATALOG_CRITICAL, was_out = c->status == CATALOG_CRITICAL;
     int64_t alive = d.h.alive ? d.h.alive : catalog_instance_mod_revision(i);
-    if (d.h.hidden && was_out && !fails && catalog_is_address_reused(x->catalog, i, alive)) {
+    if (d.h.hidden && was_out && !fails &&
+        catalog_newer_instance_has_same_address(x->catalog, i, alive)) {
         /* The probe succeeded only because a newer instance now has this address, so deregister the
          * old instance. */
         write_tombstone(out, &d);
@@ -622,8 +630,8 @@ enum err catalog_store_probe_result(const struct catalog_scope *x, const struct 
     return e;
 }
 
-enum err catalog_hide_instance(const struct catalog_scope *x, const struct catalog_instance *i,
-                               struct txn *out)
+enum err catalog_build_hide_instance_txn(const struct catalog_write_context *x,
+                                         const struct catalog_instance *i, struct txn *out)
 {
     struct draft d;
     *out = (struct txn){ .arena = x->arena };

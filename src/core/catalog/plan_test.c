@@ -7,7 +7,7 @@ struct fixture {
     struct kv *kv;
     struct catalog *c;
     struct arena arena;
-    struct catalog_scope x;
+    struct catalog_write_context x;
     struct txn plan;
     enum err err; /* result of the last plan */
 };
@@ -18,12 +18,12 @@ static void setup(struct fixture *w)
     w->kv = kv_open(&w->heap);
     w->c = catalog_open(&w->heap);
     arena_open(&w->arena, &w->heap);
-    w->x = (struct catalog_scope){ .catalog = w->c,
-                                   .kv = w->kv,
-                                   .ns = SPAN("default"),
-                                   .agent = SPAN("10.0.0.5"),
-                                   .now_ms = 1000,
-                                   .arena = &w->arena };
+    w->x = (struct catalog_write_context){ .catalog = w->c,
+                                           .kv = w->kv,
+                                           .ns = SPAN("default"),
+                                           .agent = SPAN("10.0.0.5"),
+                                           .now_ms = 1000,
+                                           .arena = &w->arena };
 }
 
 static int teardown(struct fixture *w)
@@ -68,13 +68,13 @@ static bool add(struct fixture *w, const char *name, const char *id, const char 
                                 .warning = 1,
                                 .checks = checks,
                                 .n_checks = check[0] != 0 };
-    return commit(w, catalog_register(&w->x, span_text(id), &r, false, &w->plan));
+    return commit(w, catalog_build_register_txn(&w->x, span_text(id), &r, false, &w->plan));
 }
 
 static bool update_check(struct fixture *w, const char *check, enum catalog_status status)
 {
-    return commit(
-        w, catalog_update_check(&w->x, span_text(check), status, SPAN("words"), true, &w->plan));
+    return commit(w, catalog_build_update_check_txn(&w->x, span_text(check), status, SPAN("words"),
+                                                    true, &w->plan));
 }
 
 static const struct catalog_instance *get(const struct fixture *w, const char *id)
@@ -86,7 +86,7 @@ static const struct catalog_instance *get(const struct fixture *w, const char *i
 static struct catalog_check check_at(struct fixture *w, const char *id, size_t at)
 {
     struct catalog_record r;
-    catalog_read_instance(get(w, id), &w->arena, &r);
+    catalog_read_instance_record(get(w, id), &w->arena, &r);
     return at < r.n_checks ? r.checks[at] : (struct catalog_check){ .ttl_ms = -1 };
 }
 
@@ -105,9 +105,10 @@ TEST(catalog_registers_again_without_a_write)
     /* A check that a new registration omits is kept, unless replace is set. */
     EXPECT(add(&w, "Web", "web-1", "more") && get(&w, "web-1")->n_checks == 2);
     struct catalog_record r = { .name = SPAN("Web"), .passing = 1, .warning = 1 };
-    EXPECT(commit(&w, catalog_set_maintenance(&w.x, SPAN("web-1"), true, SPAN("rack"), &w.plan)));
+    EXPECT(commit(
+        &w, catalog_build_set_maintenance_txn(&w.x, SPAN("web-1"), true, SPAN("rack"), &w.plan)));
     EXPECT(catalog_instance_status(get(&w, "web-1")) == CATALOG_MAINTENANCE);
-    EXPECT(commit(&w, catalog_register(&w.x, SPAN("web-1"), &r, true, &w.plan)));
+    EXPECT(commit(&w, catalog_build_register_txn(&w.x, SPAN("web-1"), &r, true, &w.plan)));
     EXPECT(get(&w, "web-1")->n_checks == 0);
     EXPECT(catalog_instance_status(get(&w, "web-1")) == CATALOG_PASSING);
     EXPECT(teardown(&w));
@@ -128,7 +129,7 @@ TEST(catalog_moves_an_id_to_another_service)
     struct catalog_check two[] = { { .id = SPAN("cpu") }, { .id = SPAN("disk") } };
     struct catalog_record r = { .name = SPAN("web"), .passing = 1, .warning = 1, .checks = two };
     r.n_checks = 2;
-    EXPECT(commit(&w, catalog_register(&w.x, SPAN("4"), &r, false, &w.plan)));
+    EXPECT(commit(&w, catalog_build_register_txn(&w.x, SPAN("4"), &r, false, &w.plan)));
     EXPECT(get(&w, "3")->n_checks == 0 && get(&w, "4")->n_checks == 2);
     EXPECT(teardown(&w));
 }
@@ -137,14 +138,14 @@ TEST(catalog_deregisters)
 {
     struct fixture w;
     setup(&w);
-    EXPECT(!commit(&w, catalog_deregister(&w.x, SPAN("1"), &w.plan)));
+    EXPECT(!commit(&w, catalog_build_deregister_txn(&w.x, SPAN("1"), &w.plan)));
     EXPECT(w.err == ERR_INSTANCE_NOT_FOUND);
     EXPECT(add(&w, "web", "1", "a") && update_check(&w, "a", CATALOG_PASSING));
     /* A registration that is planned before the deregistration but applied after it must fail. */
     struct catalog_record r = { .name = SPAN("web"), .port = 81, .passing = 1, .warning = 1 };
     struct txn late;
-    EXPECT(catalog_register(&w.x, SPAN("1"), &r, false, &late) == ERR_OK && late.n_ops);
-    EXPECT(commit(&w, catalog_deregister(&w.x, SPAN("1"), &w.plan)) && !get(&w, "1"));
+    EXPECT(catalog_build_register_txn(&w.x, SPAN("1"), &r, false, &late) == ERR_OK && late.n_ops);
+    EXPECT(commit(&w, catalog_build_deregister_txn(&w.x, SPAN("1"), &w.plan)) && !get(&w, "1"));
     w.plan = late;
     EXPECT(!commit(&w, ERR_OK) && !get(&w, "1"));
     EXPECT(kv_get(w.kv, SPAN("confman/service/default/web/10.0.0.5/1"), 0));
@@ -159,8 +160,9 @@ TEST(catalog_maintenance_does_not_outlive_a_concurrent_deregistration)
     struct txn late;
     setup(&w);
     EXPECT(add(&w, "web", "1", ""));
-    EXPECT(catalog_deregister(&w.x, SPAN("1"), &late) == ERR_OK);
-    EXPECT(commit(&w, catalog_set_maintenance(&w.x, SPAN("1"), true, SPAN_NONE, &w.plan)));
+    EXPECT(catalog_build_deregister_txn(&w.x, SPAN("1"), &late) == ERR_OK);
+    EXPECT(
+        commit(&w, catalog_build_set_maintenance_txn(&w.x, SPAN("1"), true, SPAN_NONE, &w.plan)));
     w.plan = late;
     EXPECT(commit(&w, ERR_OK));
     EXPECT(add(&w, "web", "1", "") && catalog_instance_status(get(&w, "1")) == CATALOG_PASSING);
@@ -174,12 +176,13 @@ TEST(catalog_maintenance_of_a_host_survives_the_removal_of_its_last_check)
     struct catalog_check disk = { .id = SPAN("disk"), .ttl_ms = 1000, .initial = CATALOG_PASSING };
     setup(&w);
     EXPECT(add(&w, "web", "1", ""));
-    EXPECT(commit(&w, catalog_add_check(&w.x, SPAN_NONE, &disk, &w.plan)));
-    EXPECT(catalog_remove_check(&w.x, SPAN("disk"), &late) == ERR_OK);
-    EXPECT(commit(&w, catalog_set_maintenance(&w.x, SPAN_NONE, true, SPAN_NONE, &w.plan)));
+    EXPECT(commit(&w, catalog_build_add_check_txn(&w.x, SPAN_NONE, &disk, &w.plan)));
+    EXPECT(catalog_build_remove_check_txn(&w.x, SPAN("disk"), &late) == ERR_OK);
+    EXPECT(
+        commit(&w, catalog_build_set_maintenance_txn(&w.x, SPAN_NONE, true, SPAN_NONE, &w.plan)));
     w.plan = late;
     EXPECT(!commit(&w, ERR_OK));
-    EXPECT(commit(&w, catalog_remove_check(&w.x, SPAN("disk"), &w.plan)));
+    EXPECT(commit(&w, catalog_build_remove_check_txn(&w.x, SPAN("disk"), &w.plan)));
     EXPECT(catalog_instance_status(get(&w, "1")) == CATALOG_MAINTENANCE);
     EXPECT(teardown(&w));
 }
@@ -190,17 +193,20 @@ TEST(catalog_checks_of_an_agent_itself)
     setup(&w);
     struct catalog_check disk = { .id = SPAN("disk"), .ttl_ms = 1000, .initial = CATALOG_PASSING };
     EXPECT(add(&w, "web", "1", ""));
-    EXPECT(commit(&w, catalog_add_check(&w.x, SPAN_NONE, &disk, &w.plan)));
+    EXPECT(commit(&w, catalog_build_add_check_txn(&w.x, SPAN_NONE, &disk, &w.plan)));
     EXPECT(update_check(&w, "disk", CATALOG_CRITICAL) && get(&w, "")->ttls == 1);
     EXPECT(catalog_instance_status(get(&w, "1")) == CATALOG_CRITICAL);
-    EXPECT(commit(&w, catalog_remove_check(&w.x, SPAN("disk"), &w.plan)) && !get(&w, ""));
-    EXPECT(!commit(&w, catalog_remove_check(&w.x, SPAN("disk"), &w.plan)));
+    EXPECT(commit(&w, catalog_build_remove_check_txn(&w.x, SPAN("disk"), &w.plan)) && !get(&w, ""));
+    EXPECT(!commit(&w, catalog_build_remove_check_txn(&w.x, SPAN("disk"), &w.plan)));
     EXPECT(w.err == ERR_CHECK_NOT_FOUND);
-    EXPECT(commit(&w, catalog_set_maintenance(&w.x, SPAN_NONE, true, SPAN_NONE, &w.plan)));
+    EXPECT(
+        commit(&w, catalog_build_set_maintenance_txn(&w.x, SPAN_NONE, true, SPAN_NONE, &w.plan)));
     EXPECT(catalog_instance_status(get(&w, "1")) == CATALOG_MAINTENANCE);
-    EXPECT(commit(&w, catalog_set_maintenance(&w.x, SPAN_NONE, false, SPAN_NONE, &w.plan)));
+    EXPECT(
+        commit(&w, catalog_build_set_maintenance_txn(&w.x, SPAN_NONE, false, SPAN_NONE, &w.plan)));
     EXPECT(!get(&w, "") && catalog_instance_status(get(&w, "1")) == CATALOG_PASSING);
-    EXPECT(!commit(&w, catalog_set_maintenance(&w.x, SPAN_NONE, false, SPAN_NONE, &w.plan)) &&
+    EXPECT(!commit(&w,
+                   catalog_build_set_maintenance_txn(&w.x, SPAN_NONE, false, SPAN_NONE, &w.plan)) &&
            !w.err);
     EXPECT(teardown(&w));
 }
@@ -210,27 +216,27 @@ TEST(catalog_hides_until_a_sign_of_life)
     struct fixture w;
     setup(&w);
     EXPECT(add(&w, "web", "1", "a"));
-    EXPECT(commit(&w, catalog_hide_instance(&w.x, get(&w, "1"), &w.plan)));
+    EXPECT(commit(&w, catalog_build_hide_instance_txn(&w.x, get(&w, "1"), &w.plan)));
     EXPECT(!catalog_find_service(w.c, SPAN("default"), SPAN("web")) && get(&w, "1"));
     EXPECT(update_check(&w, "a", CATALOG_CRITICAL) && !get(&w, "1")->hidden);
-    EXPECT(commit(&w, catalog_hide_instance(&w.x, get(&w, "1"), &w.plan)));
+    EXPECT(commit(&w, catalog_build_hide_instance_txn(&w.x, get(&w, "1"), &w.plan)));
     EXPECT(add(&w, "web", "1", "a") && !get(&w, "1")->hidden);
     EXPECT(teardown(&w));
 }
 
 TEST(catalog_hidden_instance_goes_when_its_address_has_a_new_owner)
 {
-    struct catalog_result good = { .check = SPAN("a"), .status = CATALOG_PASSING };
-    struct catalog_result bad = { .check = SPAN("a"), .status = CATALOG_CRITICAL };
+    struct catalog_probe_result good = { .check = SPAN("a"), .status = CATALOG_PASSING };
+    struct catalog_probe_result bad = { .check = SPAN("a"), .status = CATALOG_CRITICAL };
     for (int taken_over = 0; taken_over < 2; taken_over++) {
         struct fixture w;
         setup(&w);
         EXPECT(add(&w, "web", "1", "a") && add(&w, "same-process", "2", ""));
-        EXPECT(commit(&w, catalog_store_probe_result(&w.x, &good, &w.plan)));
-        EXPECT(commit(&w, catalog_store_probe_result(&w.x, &bad, &w.plan)));
-        EXPECT(commit(&w, catalog_hide_instance(&w.x, get(&w, "1"), &w.plan)));
+        EXPECT(commit(&w, catalog_build_probe_result_txn(&w.x, &good, &w.plan)));
+        EXPECT(commit(&w, catalog_build_probe_result_txn(&w.x, &bad, &w.plan)));
+        EXPECT(commit(&w, catalog_build_hide_instance_txn(&w.x, get(&w, "1"), &w.plan)));
         EXPECT(!taken_over || add(&w, "shop", "3", ""));
-        EXPECT(commit(&w, catalog_store_probe_result(&w.x, &good, &w.plan)));
+        EXPECT(commit(&w, catalog_build_probe_result_txn(&w.x, &good, &w.plan)));
         EXPECT(taken_over ? !get(&w, "1") : !get(&w, "1")->hidden);
         EXPECT(teardown(&w));
     }
@@ -244,9 +250,9 @@ TEST(catalog_refuses_what_is_too_much)
     memset(many, 'a', sizeof(many));
     struct catalog_record r = { .name = SPAN("web"), .passing = 1, .warning = 1 };
     r.address = span_of(many, sizeof(many));
-    EXPECT(catalog_register(&w.x, SPAN("1"), &r, false, &w.plan) == ERR_BAD_REQUEST);
+    EXPECT(catalog_build_register_txn(&w.x, SPAN("1"), &r, false, &w.plan) == ERR_BAD_REQUEST);
     r.address = SPAN("\xff");
-    EXPECT(catalog_register(&w.x, SPAN("1"), &r, false, &w.plan) == ERR_BAD_REQUEST);
+    EXPECT(catalog_build_register_txn(&w.x, SPAN("1"), &r, false, &w.plan) == ERR_BAD_REQUEST);
     r.address = SPAN_NONE;
     EXPECT(!catalog_validate_record(&r, SPAN("1")));
     struct catalog_check checks[CATALOG_CHECKS_MAX + 1] = { { .ttl_ms = 1 } };
@@ -260,8 +266,8 @@ TEST(catalog_refuses_what_is_too_much)
     EXPECT(catalog_validate_record(&r, SPAN("1")));
     r.n_checks--;
     EXPECT(!catalog_validate_record(&r, SPAN("1")));
-    EXPECT(commit(&w, catalog_register(&w.x, SPAN("1"), &r, false, &w.plan)));
-    EXPECT(catalog_add_check(&w.x, SPAN("1"), &checks[CATALOG_CHECKS_MAX], &w.plan) ==
+    EXPECT(commit(&w, catalog_build_register_txn(&w.x, SPAN("1"), &r, false, &w.plan)));
+    EXPECT(catalog_build_add_check_txn(&w.x, SPAN("1"), &checks[CATALOG_CHECKS_MAX], &w.plan) ==
            ERR_BAD_REQUEST);
     checks[1].id = checks[0].id;
     EXPECT(catalog_validate_record(&r, SPAN("1")));
@@ -284,8 +290,8 @@ TEST(catalog_refuses_what_is_too_much)
     for (size_t i = 2; i < sizeof(many); i += 2)
         many[i] = 0xa4;
     many[0] = 'a';
-    EXPECT(commit(&w, catalog_update_check(&w.x, SPAN("00"), CATALOG_WARNING, span_of(many, 5001),
-                                           true, &w.plan)));
+    EXPECT(commit(&w, catalog_build_update_check_txn(&w.x, SPAN("00"), CATALOG_WARNING,
+                                                     span_of(many, 5001), true, &w.plan)));
     EXPECT(check_at(&w, "1", 0).output.len > CATALOG_OUTPUT_MAX - 2);
     EXPECT(teardown(&w));
 }
@@ -295,7 +301,7 @@ TEST(catalog_refuses_what_is_too_much)
 static struct span update_list_hash(struct fixture *w)
 {
     struct txn t = { .arena = &w->arena };
-    catalog_put_service_list_hashes(w->c, &t);
+    catalog_add_service_list_hashes_to_txn(w->c, &t);
     struct span value = t.n_ops ? t.ops[0].put.value : SPAN_NONE;
     w->plan = t;
     (void)commit(w, ERR_OK);
@@ -314,23 +320,23 @@ TEST(catalog_hash_of_a_list)
            !update_list_hash(&w).len);
     EXPECT(update_check(&w, "c", CATALOG_PASSING) && !update_list_hash(&w).len);
     r.n_tags = 2;
-    EXPECT(commit(&w, catalog_register(&w.x, SPAN("2"), &r, false, &w.plan)));
+    EXPECT(commit(&w, catalog_build_register_txn(&w.x, SPAN("2"), &r, false, &w.plan)));
     struct span two = update_list_hash(&w);
     EXPECT(two.len && !span_equal(one, two));
     r.n_tags = 3;
-    EXPECT(commit(&w, catalog_register(&w.x, SPAN("2"), &r, false, &w.plan)) &&
+    EXPECT(commit(&w, catalog_build_register_txn(&w.x, SPAN("2"), &r, false, &w.plan)) &&
            !update_list_hash(&w).len);
     r.tags = tags + 1;
     r.n_tags = 1;
-    EXPECT(commit(&w, catalog_register(&w.x, SPAN("2"), &r, false, &w.plan)) &&
+    EXPECT(commit(&w, catalog_build_register_txn(&w.x, SPAN("2"), &r, false, &w.plan)) &&
            update_list_hash(&w).len);
-    EXPECT(commit(&w, catalog_deregister(&w.x, SPAN("2"), &w.plan)));
+    EXPECT(commit(&w, catalog_build_deregister_txn(&w.x, SPAN("2"), &w.plan)));
     EXPECT(span_equal(update_list_hash(&w), one));
     catalog_begin_rebuild(w.c);
     while (catalog_rebuild_step(w.c, w.kv, 10))
         ;
     EXPECT(!update_list_hash(&w).len);
-    EXPECT(commit(&w, catalog_deregister(&w.x, SPAN("1"), &w.plan)) &&
+    EXPECT(commit(&w, catalog_build_deregister_txn(&w.x, SPAN("1"), &w.plan)) &&
            span_is(update_list_hash(&w), "0"));
     EXPECT(teardown(&w));
 }
@@ -345,9 +351,9 @@ TEST(catalog_hashes_a_service_only_if_its_tags_may_have_changed)
     const struct catalog_service *web = catalog_find_service(w.c, SPAN("default"), SPAN("web"));
     EXPECT(add(&w, "web", "2", "c") && add(&w, "web", "0", "") && !web->stale);
     EXPECT(update_check(&w, "c", CATALOG_PASSING) && !web->stale);
-    EXPECT(commit(&w, catalog_deregister(&w.x, SPAN("1"), &w.plan)) && !web->stale);
-    EXPECT(commit(&w, catalog_deregister(&w.x, SPAN("2"), &w.plan)) && !web->stale);
-    EXPECT(commit(&w, catalog_deregister(&w.x, SPAN("0"), &w.plan)) &&
+    EXPECT(commit(&w, catalog_build_deregister_txn(&w.x, SPAN("1"), &w.plan)) && !web->stale);
+    EXPECT(commit(&w, catalog_build_deregister_txn(&w.x, SPAN("2"), &w.plan)) && !web->stale);
+    EXPECT(commit(&w, catalog_build_deregister_txn(&w.x, SPAN("0"), &w.plan)) &&
            span_is(update_list_hash(&w), "0"));
     EXPECT(teardown(&w));
 }
@@ -359,7 +365,7 @@ TEST(catalog_keeps_a_critical_instance_of_unknown_age)
     w.x.now_ms = 0;
     EXPECT(add(&w, "web", "1", "a"));
     w.x.now_ms = CATALOG_HIDE_MS + 1000;
-    EXPECT(!commit(&w, catalog_expire_instance(&w.x, get(&w, "1"), &w.plan)) && !w.err &&
+    EXPECT(!commit(&w, catalog_build_expire_instance_txn(&w.x, get(&w, "1"), &w.plan)) && !w.err &&
            !w.plan.n_ops);
     EXPECT(!get(&w, "1")->hidden);
     EXPECT(teardown(&w));
@@ -372,28 +378,30 @@ TEST(catalog_retires)
     EXPECT(add(&w, "web", "1", "a") && add(&w, "web", "2", "b") && add(&w, "web", "3", "c"));
     EXPECT(update_check(&w, "b", CATALOG_PASSING));
     w.x.now_ms = 1000 + CATALOG_HIDE_MS - 1;
-    EXPECT(!commit(&w, catalog_expire_instance(&w.x, get(&w, "1"), &w.plan)) && !w.err);
+    EXPECT(!commit(&w, catalog_build_expire_instance_txn(&w.x, get(&w, "1"), &w.plan)) && !w.err);
     w.x.now_ms++;
-    EXPECT(!commit(&w, catalog_expire_instance(&w.x, get(&w, "2"), &w.plan)) && !w.err);
-    EXPECT(commit(&w, catalog_expire_instance(&w.x, get(&w, "1"), &w.plan)) &&
+    EXPECT(!commit(&w, catalog_build_expire_instance_txn(&w.x, get(&w, "2"), &w.plan)) && !w.err);
+    EXPECT(commit(&w, catalog_build_expire_instance_txn(&w.x, get(&w, "1"), &w.plan)) &&
            get(&w, "1")->hidden);
-    EXPECT(!commit(&w, catalog_expire_instance(&w.x, get(&w, "1"), &w.plan)) && !w.err);
+    EXPECT(!commit(&w, catalog_build_expire_instance_txn(&w.x, get(&w, "1"), &w.plan)) && !w.err);
     w.x.now_ms += CATALOG_FORGET_MS;
-    EXPECT(commit(&w, catalog_expire_instance(&w.x, get(&w, "1"), &w.plan)) && !get(&w, "1"));
+    EXPECT(commit(&w, catalog_build_expire_instance_txn(&w.x, get(&w, "1"), &w.plan)) &&
+           !get(&w, "1"));
     /* The newest tombstone of each existing service is kept, and so is the newest tombstone
      * overall. */
-    EXPECT(commit(&w, catalog_deregister(&w.x, SPAN("3"), &w.plan)));
-    EXPECT(add(&w, "shop", "4", "") && commit(&w, catalog_deregister(&w.x, SPAN("4"), &w.plan)));
+    EXPECT(commit(&w, catalog_build_deregister_txn(&w.x, SPAN("3"), &w.plan)));
+    EXPECT(add(&w, "shop", "4", "") &&
+           commit(&w, catalog_build_deregister_txn(&w.x, SPAN("4"), &w.plan)));
     int64_t revision = catalog_service_revision(w.c, SPAN("default"), SPAN("web"));
     w.x.now_ms += CATALOG_TOMBSTONE_MS - 1;
-    catalog_purge_tombstones(&w.x, &w.plan);
+    catalog_build_purge_tombstones_txn(&w.x, &w.plan);
     EXPECT(!w.plan.n_ops);
     w.x.now_ms++;
-    catalog_purge_tombstones(&w.x, &w.plan);
+    catalog_build_purge_tombstones_txn(&w.x, &w.plan);
     EXPECT(w.plan.n_ops == 1 && commit(&w, ERR_OK));
     EXPECT(!kv_get(w.kv, SPAN("confman/service/default/web/10.0.0.5/1"), 0));
     EXPECT(kv_get(w.kv, SPAN("confman/service/default/web/10.0.0.5/3"), 0));
-    catalog_purge_tombstones(&w.x, &w.plan);
+    catalog_build_purge_tombstones_txn(&w.x, &w.plan);
     EXPECT(!w.plan.n_ops);
     EXPECT(catalog_service_revision(w.c, SPAN("default"), SPAN("web")) == revision);
     EXPECT(teardown(&w));
@@ -415,27 +423,29 @@ TEST(catalog_deregisters_an_instance_whose_check_asks_for_it)
     catalog_set_clock(w.c, CATALOG_HIDE_MS_MIN);
     /* Registering again restarts the time until deregistration. */
     for (int again = 0; again < 2; again++) {
-        EXPECT(commit(&w, catalog_register(&w.x, SPAN("1"), &r, false, &w.plan)));
+        EXPECT(commit(&w, catalog_build_register_txn(&w.x, SPAN("1"), &r, false, &w.plan)));
         w.x.now_ms += 89999;
-        EXPECT(catalog_expire_instance(&w.x, get(&w, "1"), &late) == ERR_OK && !late.n_ops);
+        EXPECT(catalog_build_expire_instance_txn(&w.x, get(&w, "1"), &late) == ERR_OK &&
+               !late.n_ops);
     }
     w.x.now_ms++;
-    EXPECT(catalog_expire_instance(&w.x, get(&w, "1"), &late) == ERR_OK && late.n_ops);
+    EXPECT(catalog_build_expire_instance_txn(&w.x, get(&w, "1"), &late) == ERR_OK && late.n_ops);
     EXPECT(update_check(&w, "a", CATALOG_PASSING));
     w.plan = late;
     EXPECT(!commit(&w, ERR_OK) && update_check(&w, "a", CATALOG_CRITICAL));
     w.x.now_ms += 90000;
     catalog_set_assumed_last_heartbeat(w.c, 0); /* a new leader waits before it expires instances */
-    EXPECT(catalog_expire_instance(&w.x, get(&w, "1"), &late) == ERR_OK && !late.n_ops);
+    EXPECT(catalog_build_expire_instance_txn(&w.x, get(&w, "1"), &late) == ERR_OK && !late.n_ops);
     catalog_set_clock(w.c, INT64_C(2) * CATALOG_HIDE_MS_MIN);
-    EXPECT(commit(&w, catalog_expire_instance(&w.x, get(&w, "1"), &w.plan)) && !get(&w, "1"));
+    EXPECT(commit(&w, catalog_build_expire_instance_txn(&w.x, get(&w, "1"), &w.plan)) &&
+           !get(&w, "1"));
     EXPECT(teardown(&w));
 }
 
 static bool store_result(struct fixture *w, enum catalog_status status)
 {
-    struct catalog_result r = { .check = SPAN("a"), .status = status, .damps = true };
-    return commit(w, catalog_store_probe_result(&w->x, &r, &w->plan));
+    struct catalog_probe_result r = { .check = SPAN("a"), .status = status, .damps = true };
+    return commit(w, catalog_build_probe_result_txn(&w->x, &r, &w->plan));
 }
 
 TEST(catalog_keeps_a_passing_instance_whose_recovery_is_delayed)
@@ -452,15 +462,17 @@ TEST(catalog_keeps_a_passing_instance_whose_recovery_is_delayed)
     };
     setup(&w);
     catalog_set_clock(w.c, CATALOG_HIDE_MS_MIN);
-    EXPECT(commit(&w, catalog_register(&w.x, SPAN("1"), &r, false, &w.plan)));
+    EXPECT(commit(&w, catalog_build_register_txn(&w.x, SPAN("1"), &r, false, &w.plan)));
     for (int falls = 0; falls < 3; falls++)
         EXPECT(store_result(&w, CATALOG_PASSING) && store_result(&w, CATALOG_CRITICAL));
     w.x.now_ms += CATALOG_HIDE_MS_MIN - 1;
     EXPECT(store_result(&w, CATALOG_PASSING) && get(&w, "1")->held == CATALOG_DAMPED);
     w.x.now_ms++;
-    EXPECT(catalog_expire_instance(&w.x, get(&w, "1"), &w.plan) == ERR_OK && !w.plan.n_ops);
+    EXPECT(catalog_build_expire_instance_txn(&w.x, get(&w, "1"), &w.plan) == ERR_OK &&
+           !w.plan.n_ops);
     EXPECT(store_result(&w, CATALOG_CRITICAL));
-    EXPECT(commit(&w, catalog_expire_instance(&w.x, get(&w, "1"), &w.plan)) && !get(&w, "1"));
+    EXPECT(commit(&w, catalog_build_expire_instance_txn(&w.x, get(&w, "1"), &w.plan)) &&
+           !get(&w, "1"));
     EXPECT(teardown(&w));
 }
 
@@ -472,7 +484,8 @@ TEST(catalog_limits_writes_of_output)
     EXPECT(add(&w, "web", "1", "a"));
     for (int i = 0; i < 3; i++) {
         EXPECT(catalog_should_store_check_output(w.c, get(&w, "1"), 0, outputs[i]));
-        EXPECT(commit(&w, catalog_set_check_output(&w.x, SPAN("a"), outputs[i], &w.plan)));
+        EXPECT(
+            commit(&w, catalog_build_set_check_output_txn(&w.x, SPAN("a"), outputs[i], &w.plan)));
         EXPECT(!catalog_should_store_check_output(w.c, get(&w, "1"), 0, outputs[i]));
     }
     EXPECT(!catalog_should_store_check_output(w.c, get(&w, "1"), 0, outputs[3]));
@@ -481,7 +494,8 @@ TEST(catalog_limits_writes_of_output)
     /* Invalid UTF-8 is replaced when the output is stored. Reporting the same bytes again must
      * still count as unchanged. */
     catalog_set_clock(w.c, INT64_C(60) * 60 * 1000);
-    EXPECT(commit(&w, catalog_set_check_output(&w.x, SPAN("a"), SPAN("caf\xe9"), &w.plan)));
+    EXPECT(
+        commit(&w, catalog_build_set_check_output_txn(&w.x, SPAN("a"), SPAN("caf\xe9"), &w.plan)));
     EXPECT(!catalog_should_store_check_output(w.c, get(&w, "1"), 0, SPAN("caf\xe9")));
     EXPECT(catalog_should_store_check_output(w.c, get(&w, "1"), 0, SPAN("caf\xc3\xa9")));
     EXPECT(teardown(&w));
@@ -510,21 +524,22 @@ TEST(catalog_registers_anew)
     r.more = &more;
     r.n_more = 1;
     EXPECT(add(&w, "web", "w2", "service:w2") && add(&w, "web", "w2", "other"));
-    EXPECT(commit(&w, catalog_set_maintenance(&w.x, SPAN("w2"), true, SPAN("rack"), &w.plan)));
-    EXPECT(commit(&w, catalog_register_overwrite(&w.x, SPAN("w2"), &r, &w.plan)));
+    EXPECT(commit(
+        &w, catalog_build_set_maintenance_txn(&w.x, SPAN("w2"), true, SPAN("rack"), &w.plan)));
+    EXPECT(commit(&w, catalog_build_overwrite_instance_txn(&w.x, SPAN("w2"), &r, &w.plan)));
     struct catalog_check now = check_at(&w, "w2", 0);
     EXPECT(get(&w, "w2")->n_checks == 1 && now.status == CATALOG_WARNING);
     EXPECT(span_is(now.output, "said so") && now.since_ms == 1000);
     EXPECT(catalog_instance_status(get(&w, "w2")) == CATALOG_MAINTENANCE);
     struct catalog_record back;
-    catalog_read_instance(get(&w, "w2"), &w.arena, &back);
+    catalog_read_instance_record(get(&w, "w2"), &w.arena, &back);
     EXPECT(back.n_more == 1 && span_is(back.more[0].value, "h"));
-    EXPECT(!commit(&w, catalog_register_overwrite(&w.x, SPAN("w2"), &r, &w.plan)) &&
+    EXPECT(!commit(&w, catalog_build_overwrite_instance_txn(&w.x, SPAN("w2"), &r, &w.plan)) &&
            w.err == ERR_OK);
     /* Deregistrations can be listed by revision. */
     int64_t before = kv_revision(w.kv);
     struct span last = SPAN_NONE;
-    EXPECT(commit(&w, catalog_deregister(&w.x, SPAN("w2"), &w.plan)));
+    EXPECT(commit(&w, catalog_build_deregister_txn(&w.x, SPAN("w2"), &w.plan)));
     catalog_visit_deregistered_since(w.c, SPAN("default"), before + 1, save_id_length, &last);
     EXPECT(last.len == 0);
     catalog_visit_deregistered_since(w.c, SPAN("default"), before, save_id_length, &last);
@@ -546,32 +561,35 @@ TEST(catalog_nodes_by_name)
         .name = SPAN("web"), .address = SPAN("10.7.0.1"), .passing = 1, .warning = 1
     };
     EXPECT(catalog_parse_address(host.address, &at));
-    EXPECT(span_is(catalog_agent_key_for_node(w.c, w.x.ns, SPAN("ip-10-0-0-5"), &w.arena),
+    EXPECT(span_is(catalog_node_name_to_agent_key_part(w.c, w.x.ns, SPAN("ip-10-0-0-5"), &w.arena),
                    "10.0.0.5"));
-    EXPECT(span_is(catalog_agent_key_for_node(w.c, w.x.ns, SPAN("far"), &w.arena), "far"));
+    EXPECT(span_is(catalog_node_name_to_agent_key_part(w.c, w.x.ns, SPAN("far"), &w.arena), "far"));
     w.x.agent = SPAN("far");
-    EXPECT(catalog_register_external(&w.x, SPAN("w1"), NULL, &up, 1, &w.plan) ==
+    EXPECT(catalog_build_register_external_txn(&w.x, SPAN("w1"), NULL, &up, 1, &w.plan) ==
            ERR_INSTANCE_NOT_FOUND);
-    EXPECT(commit(&w, catalog_register_external(&w.x, SPAN("w1"), &r, NULL, 0, &w.plan)));
-    EXPECT(commit(&w, catalog_register_external(&w.x, SPAN_NONE, &host, NULL, 0, &w.plan)));
+    EXPECT(commit(&w, catalog_build_register_external_txn(&w.x, SPAN("w1"), &r, NULL, 0, &w.plan)));
+    EXPECT(
+        commit(&w, catalog_build_register_external_txn(&w.x, SPAN_NONE, &host, NULL, 0, &w.plan)));
     const struct catalog_agent *a = catalog_find_node(w.c, w.x.ns, SPAN("far"));
     EXPECT(a && a->named && memcmp(&a->address, &at, sizeof(at)) == 0);
-    const struct catalog_instance *i = catalog_find_by_address(w.c, w.x.ns, &at);
+    const struct catalog_instance *i = catalog_find_instance_by_address(w.c, w.x.ns, &at);
     EXPECT(i && i->service && catalog_instance_status(i) == CATALOG_PASSING);
     /* A host's check applies to all its instances, and survives a re-registration of the host. */
-    EXPECT(commit(&w, catalog_register_external(&w.x, SPAN_NONE, NULL, &up, 1, &w.plan)));
+    EXPECT(commit(&w, catalog_build_register_external_txn(&w.x, SPAN_NONE, NULL, &up, 1, &w.plan)));
     EXPECT(catalog_instance_status(i) == CATALOG_CRITICAL);
     host.address = SPAN("far.example");
-    EXPECT(commit(&w, catalog_register_external(&w.x, SPAN_NONE, &host, NULL, 0, &w.plan)));
+    EXPECT(
+        commit(&w, catalog_build_register_external_txn(&w.x, SPAN_NONE, &host, NULL, 0, &w.plan)));
     EXPECT(a->address.host == CATALOG_HOST_NAME && catalog_instance_status(i) == CATALOG_CRITICAL);
-    EXPECT(!commit(&w, catalog_register_external(&w.x, SPAN_NONE, &host, &up, 1, &w.plan)) &&
-           w.err == ERR_OK);
-    EXPECT(commit(&w, catalog_remove_check(&w.x, SPAN("up"), &w.plan)));
+    EXPECT(
+        !commit(&w, catalog_build_register_external_txn(&w.x, SPAN_NONE, &host, &up, 1, &w.plan)) &&
+        w.err == ERR_OK);
+    EXPECT(commit(&w, catalog_build_remove_check_txn(&w.x, SPAN("up"), &w.plan)));
     catalog_read_agent_record(a, &w.arena, &r);
     EXPECT(r.n_checks == 0 && r.n_meta == 1 && span_is(r.address, "far.example"));
-    EXPECT(commit(&w, catalog_deregister(&w.x, SPAN("w1"), &w.plan)));
-    EXPECT(commit(&w, catalog_deregister(&w.x, SPAN_NONE, &w.plan)));
+    EXPECT(commit(&w, catalog_build_deregister_txn(&w.x, SPAN("w1"), &w.plan)));
+    EXPECT(commit(&w, catalog_build_deregister_txn(&w.x, SPAN_NONE, &w.plan)));
     EXPECT(!catalog_find_node(w.c, w.x.ns, SPAN("far")) &&
-           !catalog_find_by_address(w.c, w.x.ns, &at));
+           !catalog_find_instance_by_address(w.c, w.x.ns, &at));
     EXPECT(teardown(&w));
 }

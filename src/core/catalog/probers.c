@@ -139,8 +139,8 @@ bool catalog_has_registrations(const struct catalog *c)
 
 /* ---- confirmation by a second member ---- */
 
-uint64_t catalog_pick_second_prober(const struct catalog *c, const struct catalog_instance *i,
-                                    uint64_t first)
+uint64_t catalog_pick_member_to_confirm_timeout(const struct catalog *c,
+                                                const struct catalog_instance *i, uint64_t first)
 {
     struct catalog_probers others = c->probers;
     for (size_t k = 0; k < others.n; k++)
@@ -165,7 +165,7 @@ uint32_t catalog_pack_check_state(const struct catalog_check *c)
            (uint32_t)c->passed << 18;
 }
 
-void catalog_encode_probe_report(const struct catalog_report *f, struct buf *out)
+void catalog_encode_probe_report(const struct catalog_probe_report *f, struct buf *out)
 {
     buf_sized(out, f->key);
     buf_u8(out, (uint8_t)f->at);
@@ -175,11 +175,11 @@ void catalog_encode_probe_report(const struct catalog_report *f, struct buf *out
     buf_sized(out, f->output);
 }
 
-bool catalog_decode_probe_report(struct span *in, struct catalog_report *f)
+bool catalog_decode_probe_report(struct span *in, struct catalog_probe_report *f)
 {
     uint8_t at, what;
     uint64_t seen, revision;
-    *f = (struct catalog_report){ .at = 0 };
+    *f = (struct catalog_probe_report){ .at = 0 };
     if (!span_sized(in, CATALOG_RECORD_MAX, &f->key) || !span_u8(in, &at) || !span_u8(in, &what) ||
         !span_varint(in, &seen) || !span_varint(in, &revision) ||
         !span_sized(in, CATALOG_RECORD_MAX, &f->output))

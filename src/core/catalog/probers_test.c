@@ -84,7 +84,8 @@ TEST(catalog_probers_share)
     for (int i = 0; i < N; i++) {
         before[i] = catalog_get_probing_member(w.c, s->instances.items[i]);
         count[before[i] & 3]++;
-        uint64_t second = catalog_pick_second_prober(w.c, s->instances.items[i], before[i]);
+        uint64_t second =
+            catalog_pick_member_to_confirm_timeout(w.c, s->instances.items[i], before[i]);
         EXPECT(second != before[i] && catalog_is_prober(w.c, second));
     }
     for (int i = 1; i < 4; i++)
@@ -100,7 +101,7 @@ TEST(catalog_probers_share)
     }
     EXPECT(moved == count[3] && more[1] > moved / 3 && more[2] > moved / 3);
     assign(&w, false, true, false);
-    EXPECT(catalog_pick_second_prober(w.c, s->instances.items[0], 2) ==
+    EXPECT(catalog_pick_member_to_confirm_timeout(w.c, s->instances.items[0], 2) ==
            2); /* No other member probes. */
     EXPECT(teardown(&w));
 }
@@ -113,11 +114,11 @@ TEST(catalog_asks_at_fixed_times)
     int64_t now = 100000, first = 0;
     int in_second[10] = { 0 }, asked = 0;
     setup(&w, N, "passing");
-    struct catalog_ttl *one = NULL;
+    struct catalog_check_timer *one = NULL;
     for (; now < 110000; now += 10) {
         catalog_set_clock(w.c, now);
         catalog_set_wall_clock(w.c, now + 4900000);
-        for (struct catalog_ttl *t; (t = catalog_next_due_probe(w.c)) != NULL; asked++) {
+        for (struct catalog_check_timer *t; (t = catalog_next_due_probe(w.c)) != NULL; asked++) {
             in_second[(now - 100000) / 1000]++;
             catalog_schedule_probe(w.c, t);
             one = one ? one : t;
@@ -165,20 +166,21 @@ TEST(catalog_retry_survives_the_result_of_another_check)
     put(&w, CATALOG_SERVICES "default/web/10.0.0.1/web", record);
     const struct catalog_instance *i =
         catalog_find_service(w.c, SPAN("default"), SPAN("web"))->instances.items[0];
-    struct catalog_ttl *a = catalog_find_check_timer(i, 0), *b = catalog_find_check_timer(i, 1);
+    struct catalog_check_timer *a = catalog_find_check_timer(i, 0),
+                               *b = catalog_find_check_timer(i, 1);
     catalog_retry_probe(w.c, a);
     catalog_retry_probe(w.c, b);
     int64_t retry_ms = b->due_ms;
     EXPECT(retry_ms <= 102000 && a->due_ms != retry_ms);
 
-    struct catalog_scope x = { .catalog = w.c,
-                               .kv = w.kv,
-                               .ns = SPAN("default"),
-                               .agent = SPAN("10.0.0.1"),
-                               .now_ms = 5000000,
-                               .arena = &w.arena };
-    struct catalog_result passing = { .check = SPAN("a"), .status = CATALOG_PASSING };
-    EXPECT(catalog_store_probe_result(&x, &passing, &txn) == ERR_OK && txn.n_ops == 1);
+    struct catalog_write_context x = { .catalog = w.c,
+                                       .kv = w.kv,
+                                       .ns = SPAN("default"),
+                                       .agent = SPAN("10.0.0.1"),
+                                       .now_ms = 5000000,
+                                       .arena = &w.arena };
+    struct catalog_probe_result passing = { .check = SPAN("a"), .status = CATALOG_PASSING };
+    EXPECT(catalog_build_probe_result_txn(&x, &passing, &txn) == ERR_OK && txn.n_ops == 1);
     put(&w, arena_text(&w.arena, txn.ops[0].put.key), arena_text(&w.arena, txn.ops[0].put.value));
     EXPECT(catalog_get_check_status(i, 0) == CATALOG_PASSING && !a->soon);
     EXPECT(b->soon && b->due_ms == retry_ms);
@@ -190,17 +192,17 @@ TEST(catalog_guard_lets_a_fifth_go)
     struct fixture w;
     setup(&w, 20, "passing");
     const struct catalog_service *s = catalog_find_service(w.c, SPAN("default"), SPAN("web"));
-    struct catalog_guard *g = catalog_mass_failure_guard_open(&w.heap);
+    struct catalog_mass_failure_guard *g = catalog_mass_failure_guard_open(&w.heap);
     int out = 0;
     for (uint32_t i = 0; i < 20; i++)
-        out += catalog_may_mark_critical_unconfirmed(g, s->instances.items[i], 1000, 9000000);
+        out += catalog_admit_unconfirmed_probe_failure(g, s->instances.items[i], 1000, 9000000);
     EXPECT(out == 4);
     /* This instance was already allowed to fail. */
-    EXPECT(catalog_may_mark_critical_unconfirmed(g, s->instances.items[0], 50000, 9000000));
+    EXPECT(catalog_admit_unconfirmed_probe_failure(g, s->instances.items[0], 50000, 9000000));
     catalog_mass_failure_guard_tick(g, 110000);
-    EXPECT(!catalog_may_mark_critical_unconfirmed(g, s->instances.items[10], 110000, 9000000));
+    EXPECT(!catalog_admit_unconfirmed_probe_failure(g, s->instances.items[10], 110000, 9000000));
     catalog_mass_failure_guard_tick(g, 170001); /* a minute without timeouts */
-    EXPECT(catalog_may_mark_critical_unconfirmed(g, s->instances.items[10], 170001, 9000000));
+    EXPECT(catalog_admit_unconfirmed_probe_failure(g, s->instances.items[10], 170001, 9000000));
     catalog_mass_failure_guard_close(g);
     EXPECT(teardown(&w));
     for (int n = 1; n < 4; n++) { /* one instance may fail, but never the last */
@@ -209,7 +211,7 @@ TEST(catalog_guard_lets_a_fifth_go)
         g = catalog_mass_failure_guard_open(&w.heap);
         out = 0;
         for (int i = 0; i < n; i++)
-            out += catalog_may_mark_critical_unconfirmed(g, s->instances.items[i], 1000, 9000000);
+            out += catalog_admit_unconfirmed_probe_failure(g, s->instances.items[i], 1000, 9000000);
         EXPECT(out == (n > 1));
         catalog_mass_failure_guard_close(g);
         EXPECT(teardown(&w));
@@ -220,14 +222,14 @@ TEST(catalog_found_both_ways)
 {
     struct alloc heap;
     struct buf b;
-    struct catalog_report f = { .key = SPAN("confman/service/default/web/10.0.0.1/a"),
-                                .at = 3,
-                                .revision = 1234567,
-                                .status = CATALOG_CRITICAL,
-                                .output = SPAN("refused"),
-                                .seen = 0xfffffff0,
-                                .silent = true },
-                          back;
+    struct catalog_probe_report f = { .key = SPAN("confman/service/default/web/10.0.0.1/a"),
+                                      .at = 3,
+                                      .revision = 1234567,
+                                      .status = CATALOG_CRITICAL,
+                                      .output = SPAN("refused"),
+                                      .seen = 0xfffffff0,
+                                      .silent = true },
+                                back;
     alloc_heap(&heap);
     buf_open(&b, &heap);
     catalog_encode_probe_report(&f, &b);

@@ -5,19 +5,20 @@
 
 static int compare(const void *key, const struct tree_node *node)
 {
-    const struct provisional_group *g = (const struct provisional_group *)node;
+    const struct provisional_instance_writes *g = (const struct provisional_instance_writes *)node;
     return span_compare(*(const struct span *)key, span_of(g->name, g->size));
 }
 
 static const struct tree_type groups = { .compare = compare };
 
-bool provisional_is_last_writer_wins(enum catalog_op op)
+bool provisional_op_is_last_writer_wins(enum catalog_op op)
 {
     return op == CATALOG_REGISTER || op == CATALOG_DEREGISTER || op == CATALOG_MAINTAIN;
 }
 
-struct span provisional_key_for_op(enum catalog_op op, const struct catalog_key_parts *at,
-                                   struct arena *arena)
+struct span provisional_build_store_key_for_op(enum catalog_op op,
+                                               const struct catalog_key_parts *at,
+                                               struct arena *arena)
 {
     const char *prefix = op == CATALOG_MAINTAIN       ? CATALOG_MAINTENANCES
                          : op == CATALOG_CHECK_UPDATE ? CATALOG_HEALTH
@@ -25,7 +26,7 @@ struct span provisional_key_for_op(enum catalog_op op, const struct catalog_key_
     return catalog_build_key(prefix, at->ns, at->service, at->agent, at->id, arena);
 }
 
-int64_t provisional_committed_revision(const struct provisional *p, struct span key)
+int64_t provisional_get_committed_key_revision(const struct provisional *p, struct span key)
 {
     const struct kv_version *v = kv_get(p->now.kv, key, 0);
     return v ? v->mod_revision : 0;
@@ -38,20 +39,20 @@ static struct span name_of(struct provisional *p, const struct catalog_key_parts
     return catalog_build_key("", at->ns, SPAN_NONE, at->agent, at->id, &p->scratch);
 }
 
-struct provisional_group *provisional_find_instance_writes(struct provisional *p,
-                                                           const struct catalog_key_parts *at)
+struct provisional_instance_writes *
+provisional_find_instance_writes(struct provisional *p, const struct catalog_key_parts *at)
 {
     if (!p->groups.root)
         return NULL;
     struct span name = name_of(p, at);
-    return (struct provisional_group *)tree_find(&p->groups, &name);
+    return (struct provisional_instance_writes *)tree_find(&p->groups, &name);
 }
 
-static struct provisional_group *open_group(struct provisional *p,
-                                            const struct catalog_key_parts *at)
+static struct provisional_instance_writes *open_group(struct provisional *p,
+                                                      const struct catalog_key_parts *at)
 {
     struct span name = name_of(p, at);
-    struct provisional_group *g = mem_zero(p->alloc, sizeof(*g) + name.len);
+    struct provisional_instance_writes *g = mem_zero(p->alloc, sizeof(*g) + name.len);
     memcpy(g->name, name.data, g->size = name.len);
     g->alive_ms = g->waiting_ms = PROVISIONAL_NEVER;
     tree_insert(&p->groups, &name, &g->node);
@@ -59,7 +60,8 @@ static struct provisional_group *open_group(struct provisional *p,
     return g;
 }
 
-void provisional_apply_writes_to_catalog(struct provisional *p, struct provisional_group *g)
+void provisional_apply_writes_to_catalog(struct provisional *p,
+                                         struct provisional_instance_writes *g)
 {
     struct span name = span_of(g->name, g->size);
     if (g->entries.n) {
@@ -77,7 +79,8 @@ void provisional_apply_writes_to_catalog(struct provisional *p, struct provision
 
 /* ---- entries ---- */
 
-void provisional_remove_entry(struct provisional *p, struct provisional_group *g, size_t at)
+void provisional_remove_entry(struct provisional *p, struct provisional_instance_writes *g,
+                              size_t at)
 {
     struct provisional_entry *e = g->entries.items[at];
     for (g->entries.n--; at < g->entries.n; at++)
@@ -116,7 +119,7 @@ static int64_t period_of(const struct catalog_write *w)
 /* Removes the instance's older pending writes that the one at index `at` supersedes. The first
  * registration is kept, because later writes need the instance. A write that was also proposed to
  * Raft (stamp is set) is kept, because that proposal may still commit. */
-static void supersede(struct provisional *p, struct provisional_group *g, size_t at)
+static void supersede(struct provisional *p, struct provisional_instance_writes *g, size_t at)
 {
     const struct provisional_entry *e = g->entries.items[at];
     size_t first = at;
@@ -131,7 +134,8 @@ static void supersede(struct provisional *p, struct provisional_group *g, size_t
     }
 }
 
-static bool is_full(const struct provisional *p, const struct provisional_group *g, bool verdict)
+static bool is_full(const struct provisional *p, const struct provisional_instance_writes *g,
+                    bool verdict)
 {
     if (g && g->entries.n >= PROVISIONAL_GROUP_MAX)
         return true;
@@ -143,7 +147,7 @@ static bool is_full(const struct provisional *p, const struct provisional_group 
 /* True if this member already has a copy of the pending write. There is one exception: if the
  * existing copy's age is an estimate and the new copy's age is exact, removes the existing copy and
  * returns false, so that the new one replaces it. */
-static bool is_known(struct provisional *p, struct provisional_group *g,
+static bool is_known(struct provisional *p, struct provisional_instance_writes *g,
                      const struct provisional_entry *head)
 {
     for (size_t i = 0; i < g->entries.n; i++) {
@@ -162,9 +166,9 @@ enum err provisional_insert_entry(struct provisional *p, struct provisional_entr
                                   struct span body)
 {
     struct provisional_body b;
-    if (!provisional_decode_body(body, &p->scratch, &b))
+    if (!provisional_decode_entry_body(body, &p->scratch, &b))
         return ERR_CORRUPT;
-    struct provisional_group *g = provisional_find_instance_writes(p, &b.place);
+    struct provisional_instance_writes *g = provisional_find_instance_writes(p, &b.place);
     if (is_full(p, g, head.verdict))
         return ERR_JOURNAL_FULL;
     if (g && is_known(p, g, &head))
@@ -201,10 +205,10 @@ static enum err add(struct provisional *p, struct provisional_entry head,
 {
     struct buf body;
     buf_open(&body, p->alloc);
-    provisional_encode_body(b, &body);
+    provisional_encode_entry_body(b, &body);
     head.id = prng_next(&p->prng);
-    head.seen = provisional_committed_revision(
-        p, provisional_key_for_op(b->write.op, &b->place, &p->scratch));
+    head.seen = provisional_get_committed_key_revision(
+        p, provisional_build_store_key_for_op(b->write.op, &b->place, &p->scratch));
     enum err e = provisional_insert_entry(p, head, buf_all(&body));
     buf_close(&body);
     return e == ERR_CORRUPT ? ERR_BAD_REQUEST : e;
@@ -215,7 +219,7 @@ enum err provisional_add_write(struct provisional *p, const struct catalog_write
 {
     struct provisional_body b = { *w, catalog_key_parts_for_write(p->catalog, w, &p->scratch),
                                   o->author };
-    const struct catalog_instance *i = catalog_find_by_key(p->catalog, &b.place);
+    const struct catalog_instance *i = catalog_find_instance_by_key(p->catalog, &b.place);
     if (w->op == CATALOG_CHECK_UPDATE) /* longer output would only fill the journal */
         b.write.text = utf8_truncate(w->text, CATALOG_OUTPUT_MAX);
     /* For a registration, the field `on` means that committing it later may change the instance's
@@ -245,7 +249,7 @@ static struct catalog_key_parts place_of(const struct catalog_instance *i)
 void provisional_on_heartbeat(struct provisional *p, const struct catalog_instance *i)
 {
     struct catalog_key_parts at = place_of(i);
-    struct provisional_group *g = provisional_find_instance_writes(p, &at);
+    struct provisional_instance_writes *g = provisional_find_instance_writes(p, &at);
     if (!g)
         return;
     g->alive_ms = p->now.clock_ms;
@@ -266,7 +270,7 @@ static bool is_last_healthy(const struct catalog_instance *i)
     return true;
 }
 
-static const struct provisional_entry *find_verdict(const struct provisional_group *g,
+static const struct provisional_entry *find_verdict(const struct provisional_instance_writes *g,
                                                     uint64_t slot, size_t *at)
 {
     for (*at = 0; g && *at < g->entries.n; ++*at)
@@ -276,11 +280,11 @@ static const struct provisional_entry *find_verdict(const struct provisional_gro
 }
 
 void provisional_on_probe_result(struct provisional *p, const struct catalog_instance *i,
-                                 const struct catalog_report *f, bool trusted)
+                                 const struct catalog_probe_report *f, bool trusted)
 {
     struct catalog_record r;
     size_t at;
-    catalog_read_instance(i, &p->scratch, &r);
+    catalog_read_instance_record(i, &p->scratch, &r);
     const struct catalog_check *c = &r.checks[f->at];
     struct provisional_body b = { .place = place_of(i),
                                   .write = { .op = CATALOG_CHECK_UPDATE,
@@ -288,7 +292,7 @@ void provisional_on_probe_result(struct provisional *p, const struct catalog_ins
                                              .status = f->status,
                                              .text = f->output,
                                              .on = f->look } };
-    struct provisional_group *g = provisional_find_instance_writes(p, &b.place);
+    struct provisional_instance_writes *g = provisional_find_instance_writes(p, &b.place);
     const struct provisional_entry *old = find_verdict(g, slot_of(&b.write), &at);
     struct provisional_entry head = { .verdict = true, .accepted_ms = p->now.clock_ms };
     /* f->look means that the instance's port was probed only because its heartbeat is overdue. An
@@ -313,10 +317,11 @@ void provisional_on_probe_result(struct provisional *p, const struct catalog_ins
 
 void provisional_update_catalog(struct provisional *p, bool has_leader)
 {
-    VEC(struct provisional_group *) stale = { 0 };
+    VEC(struct provisional_instance_writes *) stale = { 0 };
     struct tree_path path;
     tree_path_open(&p->groups, &path);
-    for (struct provisional_group *g; (g = (struct provisional_group *)tree_path_next(&path));) {
+    for (struct provisional_instance_writes *g;
+         (g = (struct provisional_instance_writes *)tree_path_next(&path));) {
         for (size_t k = g->entries.n; has_leader && k-- > 0;)
             if (g->entries.items[k]->verdict)
                 provisional_remove_entry(p, g, k);
@@ -334,7 +339,7 @@ void provisional_update_catalog(struct provisional *p, bool has_leader)
 
 static void drop_shadows(struct tree_node *node, void *context)
 {
-    struct provisional_group *g = (struct provisional_group *)node;
+    struct provisional_instance_writes *g = (struct provisional_instance_writes *)node;
     catalog_overlay_remove(context, NULL, &g->shadows);
     g->stale = true;
 }
@@ -349,7 +354,7 @@ void provisional_on_catalog_rebuild(struct provisional *p)
 
 /* ---- open and close ---- */
 
-struct provisional *provisional_open(struct catalog *c, uint64_t random)
+struct provisional *provisional_writes_open(struct catalog *c, uint64_t random)
 {
     struct provisional *p = mem_zero(c->alloc, sizeof(*p));
     p->catalog = c;
@@ -362,11 +367,12 @@ struct provisional *provisional_open(struct catalog *c, uint64_t random)
     return p;
 }
 
-void provisional_close(struct provisional *p)
+void provisional_writes_close(struct provisional *p)
 {
     p->now.kv = NULL;
     while (p->groups.root) {
-        struct provisional_group *g = (struct provisional_group *)p->groups.root;
+        struct provisional_instance_writes *g =
+            (struct provisional_instance_writes *)p->groups.root;
         while (g->entries.n)
             provisional_remove_entry(p, g, g->entries.n - 1);
         provisional_apply_writes_to_catalog(p, g);
@@ -377,7 +383,7 @@ void provisional_close(struct provisional *p)
     mem_free(p->alloc, p, sizeof(*p));
 }
 
-void provisional_set_now(struct provisional *p, struct provisional_now now)
+void provisional_set_store_and_clocks(struct provisional *p, struct provisional_now now)
 {
     p->now = now;
     arena_reset(&p->scratch);

@@ -27,10 +27,10 @@ struct provisional_now {
 };
 
 /* The returned object must be closed before the catalog. */
-struct provisional *provisional_open(struct catalog *c, uint64_t random_seed);
-void provisional_close(struct provisional *p);
+struct provisional *provisional_writes_open(struct catalog *c, uint64_t random_seed);
+void provisional_writes_close(struct provisional *p);
 /* Sets the store and the clocks. Call it before any other function. */
-void provisional_set_now(struct provisional *p, struct provisional_now now);
+void provisional_set_store_and_clocks(struct provisional *p, struct provisional_now now);
 /* Sets this member's 1-based position in the member list. */
 void provisional_set_member_index(struct provisional *p, uint8_t member_number);
 
@@ -64,7 +64,7 @@ void provisional_on_heartbeat(struct provisional *p, const struct catalog_instan
  * visible only on this member, and is never stored, copied or merged. A failure changes the status
  * only if `trusted` is set and the previous probe failed too. */
 void provisional_on_probe_result(struct provisional *p, const struct catalog_instance *i,
-                                 const struct catalog_report *f, bool trusted);
+                                 const struct catalog_probe_report *f, bool trusted);
 
 /* ---- tracking the committed state ---- */
 
@@ -94,24 +94,25 @@ enum err provisional_load_entries(struct provisional *p, struct span in, int64_t
 
 /* Records the time at which a client's write was accepted, once the write has committed or turned
  * out to change nothing. If out is not NULL, appends the write's age for other members. */
-void provisional_record_accept_time(struct provisional *p, enum catalog_op op,
-                                    const struct catalog_key_parts *at, int64_t accepted_ms,
-                                    struct buf *out);
+void provisional_save_write_accept_time(struct provisional *p, enum catalog_op op,
+                                        const struct catalog_key_parts *at, int64_t accepted_ms,
+                                        struct buf *out);
 /* Records the time at which a client's update of a TTL check was accepted. */
-void provisional_record_status_time(struct provisional *p, const struct catalog_write *w,
-                                    const struct catalog_key_parts *at, int64_t accepted_ms,
-                                    struct buf *out);
+void provisional_save_ttl_check_update_time(struct provisional *p, const struct catalog_write *w,
+                                            const struct catalog_key_parts *at, int64_t accepted_ms,
+                                            struct buf *out);
 /* Records the time at which a client's write defined or replaced checks or maintenance. w->record
  * may be NULL. */
-void provisional_record_check_edit_time(struct provisional *p, const struct catalog_write *w,
-                                        const struct catalog_key_parts *at, int64_t accepted_ms);
+void provisional_save_health_check_edit_time(struct provisional *p, const struct catalog_write *w,
+                                             const struct catalog_key_parts *at,
+                                             int64_t accepted_ms);
 /* Selects the next batch of pending writes to merge, and appends a request for the other members to
  * `out`. The request names the committed writes that may conflict with the batch, and asks how long
  * ago each was accepted. */
-void provisional_request_write_ages(struct provisional *p, struct buf *out);
-void provisional_report_write_ages(const struct provisional *p, struct span request,
-                                   struct buf *out);
-void provisional_receive_write_ages(struct provisional *p, struct span response);
+void provisional_begin_merge_and_query_write_ages(struct provisional *p, struct buf *out);
+void provisional_encode_write_age_response(const struct provisional *p, struct span request,
+                                           struct buf *out);
+void provisional_apply_write_age_response(struct provisional *p, struct span response);
 
 /* ---- merging ---- */
 
@@ -123,7 +124,7 @@ struct provisional_merge {
 };
 /* Builds the transaction that merges the next instance's pending writes in the current batch.
  * Returns false if the batch is finished. */
-bool provisional_build_next_merge(struct provisional *p, struct arena *arena,
-                                  struct provisional_merge *out);
+bool provisional_build_next_merge_txn(struct provisional *p, struct arena *arena,
+                                      struct provisional_merge *out);
 /* Removes the merged entries. Call it after the transaction was applied, or if it was empty. */
-void provisional_remove_merged(struct provisional *p, struct span group, uint64_t newest);
+void provisional_remove_merged_writes(struct provisional *p, struct span group, uint64_t newest);

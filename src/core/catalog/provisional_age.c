@@ -19,24 +19,25 @@ static uint64_t version_id(struct span key, int64_t revision)
     return catalog_hash(key, (uint64_t)revision * UINT64_C(0x9e3779b97f4a7c15));
 }
 
-static struct provisional_arrival get_arrival(const struct provisional *p, uint64_t id)
+static struct provisional_write_time get_arrival(const struct provisional *p, uint64_t id)
 {
     uintptr_t packed = (uintptr_t)map_get(&p->arrivals, id);
-    return (struct provisional_arrival){ packed ? (int64_t)(packed >> 1) - BIAS : PROVISIONAL_NEVER,
-                                         packed & 1 };
+    return (struct provisional_write_time){ packed ? (int64_t)(packed >> 1) - BIAS
+                                                   : PROVISIONAL_NEVER,
+                                            packed & 1 };
 }
 
-static void note_arrival(struct provisional *p, uint64_t id, struct provisional_arrival a)
+static void note_arrival(struct provisional *p, uint64_t id, struct provisional_write_time a)
 {
-    struct provisional_arrival old = get_arrival(p, id);
+    struct provisional_write_time old = get_arrival(p, id);
     bool better =
         old.at_ms == PROVISIONAL_NEVER || (a.exact && (!old.exact || a.at_ms > old.at_ms));
     if (better && a.at_ms != PROVISIONAL_NEVER)
         map_set(&p->arrivals, id, (void *)((uintptr_t)(a.at_ms + BIAS) << 1 | a.exact));
 }
 
-struct provisional_arrival provisional_get_write_time(const struct provisional *p, struct span key,
-                                                      int64_t revision)
+struct provisional_write_time provisional_get_write_time(const struct provisional *p,
+                                                         struct span key, int64_t revision)
 {
     return get_arrival(p, version_id(key, revision));
 }
@@ -55,9 +56,9 @@ static uint64_t event_id(const struct catalog_key_parts *at, struct span id, int
     return catalog_hash(id, host + at->agent.len);
 }
 
-bool provisional_is_status_superseded(const struct provisional *p,
-                                      const struct provisional_entry *e,
-                                      const struct provisional_body *b)
+bool provisional_health_status_is_superseded(const struct provisional *p,
+                                             const struct provisional_entry *e,
+                                             const struct provisional_body *b)
 {
     int64_t newest_ms = e->accepted_ms;
     bool differs = false;
@@ -71,10 +72,11 @@ bool provisional_is_status_superseded(const struct provisional *p,
     return differs;
 }
 
-void provisional_record_check_edit_time(struct provisional *p, const struct catalog_write *w,
-                                        const struct catalog_key_parts *at, int64_t accepted_ms)
+void provisional_save_health_check_edit_time(struct provisional *p, const struct catalog_write *w,
+                                             const struct catalog_key_parts *at,
+                                             int64_t accepted_ms)
 {
-    struct provisional_arrival a = { accepted_ms, true };
+    struct provisional_write_time a = { accepted_ms, true };
     if (w->op == CATALOG_CHECK_ADD)
         note_arrival(p, event_id(at, w->check->id, CHECK_DEFINED), a);
     if (w->op != CATALOG_REGISTER || w->anew)
@@ -110,9 +112,9 @@ static size_t list_overrides(const struct provisional_body *b, bool registered, 
     return n;
 }
 
-bool provisional_is_check_edit_superseded(const struct provisional *p,
-                                          const struct provisional_entry *e,
-                                          const struct provisional_body *b, bool registered)
+bool provisional_health_check_edit_is_superseded(const struct provisional *p,
+                                                 const struct provisional_entry *e,
+                                                 const struct provisional_body *b, bool registered)
 {
     uint64_t ids[2];
     for (size_t i = list_overrides(b, registered, ids); i-- > 0;)
@@ -134,7 +136,8 @@ static void forget_events(struct provisional *p, const struct kv_version *replac
     if (!replaced || !catalog_decode_record(kv_value(replaced), &p->scratch, &r))
         return;
     for (size_t k = 0; k < r.n_checks; k++) {
-        if (a && catalog_find_check(p->catalog, a, r.checks[k].id, &index, &p->scratch))
+        if (a &&
+            catalog_find_instance_by_check_id(p->catalog, a, r.checks[k].id, &index, &p->scratch))
             continue;
         for (int event = 0; event <= CHECK_DEFINED; event++)
             map_remove(&p->arrivals, event_id(at, r.checks[k].id, event));
@@ -145,7 +148,7 @@ static void forget_events(struct provisional *p, const struct kv_version *replac
 
 static void write_age(const struct provisional *p, uint64_t id, struct buf *out)
 {
-    struct provisional_arrival a = get_arrival(p, id);
+    struct provisional_write_time a = get_arrival(p, id);
     if (a.at_ms == PROVISIONAL_NEVER)
         return;
     buf_u64(out, id);
@@ -153,25 +156,25 @@ static void write_age(const struct provisional *p, uint64_t id, struct buf *out)
     buf_u8(out, a.exact);
 }
 
-void provisional_record_accept_time(struct provisional *p, enum catalog_op op,
-                                    const struct catalog_key_parts *at, int64_t accepted_ms,
-                                    struct buf *out)
+void provisional_save_write_accept_time(struct provisional *p, enum catalog_op op,
+                                        const struct catalog_key_parts *at, int64_t accepted_ms,
+                                        struct buf *out)
 {
-    if (!provisional_is_last_writer_wins(op))
+    if (!provisional_op_is_last_writer_wins(op))
         return;
-    struct span key = provisional_key_for_op(op, at, &p->scratch);
-    uint64_t id = version_id(key, provisional_committed_revision(p, key));
-    note_arrival(p, id, (struct provisional_arrival){ accepted_ms, true });
+    struct span key = provisional_build_store_key_for_op(op, at, &p->scratch);
+    uint64_t id = version_id(key, provisional_get_committed_key_revision(p, key));
+    note_arrival(p, id, (struct provisional_write_time){ accepted_ms, true });
     if (out)
         write_age(p, id, out);
 }
 
-void provisional_record_status_time(struct provisional *p, const struct catalog_write *w,
-                                    const struct catalog_key_parts *at, int64_t accepted_ms,
-                                    struct buf *out)
+void provisional_save_ttl_check_update_time(struct provisional *p, const struct catalog_write *w,
+                                            const struct catalog_key_parts *at, int64_t accepted_ms,
+                                            struct buf *out)
 {
     uint64_t id = event_id(at, w->check_id, (int)w->status);
-    note_arrival(p, id, (struct provisional_arrival){ accepted_ms, true });
+    note_arrival(p, id, (struct provisional_write_time){ accepted_ms, true });
     if (out)
         write_age(p, id, out);
 }
@@ -179,17 +182,18 @@ void provisional_record_status_time(struct provisional *p, const struct catalog_
 static void request_age(struct provisional *p, enum catalog_op op,
                         const struct catalog_key_parts *at, struct buf *out)
 {
-    struct span key = provisional_key_for_op(op, at, &p->scratch);
-    buf_u64(out, version_id(key, provisional_committed_revision(p, key)));
+    struct span key = provisional_build_store_key_for_op(op, at, &p->scratch);
+    buf_u64(out, version_id(key, provisional_get_committed_key_revision(p, key)));
 }
 
-void provisional_request_write_ages(struct provisional *p, struct buf *out)
+void provisional_begin_merge_and_query_write_ages(struct provisional *p, struct buf *out)
 {
     struct tree_path path;
     buf_reset(&p->round);
     p->round_at = 0;
     tree_path_open(&p->groups, &path);
-    for (struct provisional_group *g; (g = (struct provisional_group *)tree_path_next(&path));) {
+    for (struct provisional_instance_writes *g;
+         (g = (struct provisional_instance_writes *)tree_path_next(&path));) {
         if (!provisional_is_ready_to_merge(p, g))
             continue;
         buf_sized(&p->round, span_of(g->name, g->size));
@@ -202,9 +206,9 @@ void provisional_request_write_ages(struct provisional *p, struct buf *out)
             uint64_t ids[2];
             for (size_t k = list_overrides(&b, false, ids); k-- > 0;)
                 buf_u64(out, ids[k]);
-            struct span gone = catalog_last_tombstone_key(p->catalog, &b.place);
+            struct span gone = catalog_find_newest_tombstone_key(p->catalog, &b.place);
             if (i == 0 && gone.len)
-                buf_u64(out, version_id(gone, provisional_committed_revision(p, gone)));
+                buf_u64(out, version_id(gone, provisional_get_committed_key_revision(p, gone)));
         }
         arena_reset(&p->scratch);
         if (out->len >= PROVISIONAL_ROUND_MAX * sizeof(uint64_t) * 2)
@@ -212,29 +216,30 @@ void provisional_request_write_ages(struct provisional *p, struct buf *out)
     }
 }
 
-void provisional_report_write_ages(const struct provisional *p, struct span question,
-                                   struct buf *out)
+void provisional_encode_write_age_response(const struct provisional *p, struct span question,
+                                           struct buf *out)
 {
     for (uint64_t id; span_u64(&question, &id);)
         write_age(p, id, out);
 }
 
-void provisional_receive_write_ages(struct provisional *p, struct span answer)
+void provisional_apply_write_age_response(struct provisional *p, struct span answer)
 {
-    struct take t = { .rest = answer };
+    struct decoder t = { .rest = answer };
     while (t.rest.len) {
         uint64_t id = decoder_read_u64(&t), age = decoder_read_varint(&t);
         bool exact = decoder_read_byte(&t, 1);
         if (t.bad || age > CATALOG_AGE_MS_MAX)
             return;
-        note_arrival(p, id, (struct provisional_arrival){ p->now.clock_ms - (int64_t)age, exact });
+        note_arrival(p, id,
+                     (struct provisional_write_time){ p->now.clock_ms - (int64_t)age, exact });
     }
 }
 
 /* ---- committed changes ---- */
 
-bool provisional_only_checks_changed(struct provisional *p, const struct kv_version *before,
-                                     const struct kv_version *v)
+bool provisional_only_health_checks_changed(struct provisional *p, const struct kv_version *before,
+                                            const struct kv_version *v)
 {
     if (!before || span_starts(kv_value(v), SPAN(CATALOG_LATE)))
         return false;
@@ -258,15 +263,16 @@ bool provisional_only_checks_changed(struct provisional *p, const struct kv_vers
 /* A write that was accepted provisionally may still commit through its original Raft proposal. If
  * version `v` is such a commit, this removes the write from the pending list. Later pending writes
  * to the same key are marked as having seen `v`, so that they do not conflict with it. */
-static void match_own_proposal(struct provisional *p, struct provisional_group *g,
-                               const struct kv_version *v, struct provisional_arrival *a)
+static void match_own_proposal(struct provisional *p, struct provisional_instance_writes *g,
+                               const struct kv_version *v, struct provisional_write_time *a)
 {
     size_t done = SIZE_MAX;
     for (size_t i = 0; i < g->entries.n; i++) {
         struct provisional_entry *e = g->entries.items[i];
         struct provisional_body b = provisional_get_entry_body(p, e);
-        if (!provisional_is_last_writer_wins(e->op) ||
-            !span_equal(provisional_key_for_op(e->op, &b.place, &p->scratch), kv_key(v)))
+        if (!provisional_op_is_last_writer_wins(e->op) ||
+            !span_equal(provisional_build_store_key_for_op(e->op, &b.place, &p->scratch),
+                        kv_key(v)))
             continue;
         if (done != SIZE_MAX)
             e->seen = v->mod_revision;
@@ -275,7 +281,7 @@ static void match_own_proposal(struct provisional *p, struct provisional_group *
     }
     if (done == SIZE_MAX)
         return;
-    *a = (struct provisional_arrival){ g->entries.items[done]->accepted_ms, true };
+    *a = (struct provisional_write_time){ g->entries.items[done]->accepted_ms, true };
     provisional_remove_entry(p, g, done);
     p->stats.merges++;
 }
@@ -285,12 +291,12 @@ static void match_own_proposal(struct provisional *p, struct provisional_group *
  * as version `v`. If this commit also wrote the instance's health key, it would look like a
  * conflicting write. So `seen` is set to v's revision in every pending check update, starting with
  * that write. */
-static void rebase_check_updates(struct provisional *p, struct provisional_group *g,
+static void rebase_check_updates(struct provisional *p, struct provisional_instance_writes *g,
                                  const struct kv_version *v, const struct catalog_key_parts *at)
 {
-    struct span health = provisional_key_for_op(CATALOG_CHECK_UPDATE, at, &p->scratch);
+    struct span health = provisional_build_store_key_for_op(CATALOG_CHECK_UPDATE, at, &p->scratch);
     bool own = false;
-    if (v->tombstone || provisional_committed_revision(p, health) != v->mod_revision)
+    if (v->tombstone || provisional_get_committed_key_revision(p, health) != v->mod_revision)
         return;
     for (size_t i = 0; i < g->entries.n; i++) {
         struct provisional_entry *e = g->entries.items[i];
@@ -300,21 +306,22 @@ static void rebase_check_updates(struct provisional *p, struct provisional_group
     }
 }
 
-static void on_new_version(struct provisional *p, struct provisional_group *g,
+static void on_new_version(struct provisional *p, struct provisional_instance_writes *g,
                            const struct kv_change *c, bool is_record, bool fresh, struct buf *ages)
 {
     struct span key = kv_key(c->now), rest;
     uint64_t old = version_id(key, c->replaced ? c->replaced->mod_revision : 0);
     int64_t late_ms = catalog_parse_commit_delay_ms(kv_value(c->now), &rest);
-    struct provisional_arrival a = { fresh ? p->now.clock_ms - late_ms : PROVISIONAL_NEVER, false };
-    bool edits_checks = is_record && provisional_only_checks_changed(p, c->replaced, c->now);
+    struct provisional_write_time a = { fresh ? p->now.clock_ms - late_ms : PROVISIONAL_NEVER,
+                                        false };
+    bool edits_checks = is_record && provisional_only_health_checks_changed(p, c->replaced, c->now);
     if (edits_checks)
         a = get_arrival(p, old);
     map_remove(&p->arrivals, old);
     if (c->now->tombstone)
         return;
     if (g && late_ms && !edits_checks && g->merge_stamp == kv_updated_ms(c->now))
-        a = (struct provisional_arrival){ g->merged_ms - late_ms, true };
+        a = (struct provisional_write_time){ g->merged_ms - late_ms, true };
     else if (g)
         match_own_proposal(p, g, c->now, &a);
     note_arrival(p, version_id(key, c->now->mod_revision), a);
@@ -330,7 +337,7 @@ void provisional_on_kv_changes(struct provisional *p, const struct kv_change *ch
         enum catalog_key_kind kind = catalog_classify_key(kv_key(changes[i].now), &at);
         if (kind == CATALOG_KEY_KINDS)
             continue;
-        struct provisional_group *g = provisional_find_instance_writes(p, &at);
+        struct provisional_instance_writes *g = provisional_find_instance_writes(p, &at);
         if (g && p->now.kv)
             rebase_check_updates(p, g, changes[i].now, &at);
         if (kind != CATALOG_KEY_HEALTH)
@@ -338,8 +345,9 @@ void provisional_on_kv_changes(struct provisional *p, const struct kv_change *ch
         if (kind == CATALOG_KEY_RECORD && p->now.kv)
             forget_events(p, changes[i].replaced, &at);
         if (kind == CATALOG_KEY_RECORD && changes[i].now->tombstone)
-            map_remove(&p->arrivals,
-                       version_id(provisional_key_for_op(CATALOG_MAINTAIN, &at, &p->scratch), 0));
+            map_remove(&p->arrivals, version_id(provisional_build_store_key_for_op(
+                                                    CATALOG_MAINTAIN, &at, &p->scratch),
+                                                0));
         if (g)
             provisional_apply_writes_to_catalog(p, g);
         arena_reset(&p->scratch);

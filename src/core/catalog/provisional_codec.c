@@ -25,7 +25,7 @@ static void write_record(const struct catalog_write *w, struct buf *out)
     buf_close(&json);
 }
 
-void provisional_encode_body(const struct provisional_body *b, struct buf *out)
+void provisional_encode_entry_body(const struct provisional_body *b, struct buf *out)
 {
     const struct catalog_write *w = &b->write;
     bool of_check = w->op == CATALOG_CHECK_REMOVE || w->op == CATALOG_CHECK_UPDATE;
@@ -41,7 +41,7 @@ void provisional_encode_body(const struct provisional_body *b, struct buf *out)
         write_record(w, out);
 }
 
-static bool read_record(struct take *t, struct provisional_body *b)
+static bool read_record(struct decoder *t, struct provisional_body *b)
 {
     struct catalog_record *r = ARENA_NEW(t->arena, struct catalog_record);
     struct catalog_health h = { .hidden = false };
@@ -65,9 +65,10 @@ static bool is_valid_key(const struct catalog_key_parts *at, struct arena *arena
            span_equal(back.id, at->id);
 }
 
-bool provisional_decode_body(struct span in, struct arena *arena, struct provisional_body *out)
+bool provisional_decode_entry_body(struct span in, struct arena *arena,
+                                   struct provisional_body *out)
 {
-    struct take t = { .rest = in, .arena = arena };
+    struct decoder t = { .rest = in, .arena = arena };
     struct catalog_write *w = &out->write;
     *w = (struct catalog_write){ .op = decoder_read_byte(&t, CATALOG_CHECK_UPDATE) };
     uint8_t flags = decoder_read_byte(&t, FLAGS);
@@ -83,14 +84,15 @@ bool provisional_decode_body(struct span in, struct arena *arena, struct provisi
     w->id = out->place.id;
     if ((w->op == CATALOG_REGISTER || w->op == CATALOG_CHECK_ADD) && !read_record(&t, out))
         return false;
-    return decoder_is_complete(&t) && w->op != CATALOG_PUT && is_valid_key(&out->place, arena);
+    return decoder_consumed_all_input(&t) && w->op != CATALOG_PUT &&
+           is_valid_key(&out->place, arena);
 }
 
 struct provisional_body provisional_get_entry_body(struct provisional *p,
                                                    const struct provisional_entry *e)
 {
     struct provisional_body b;
-    CHECK(provisional_decode_body(span_of(e->body, e->size), &p->scratch, &b));
+    CHECK(provisional_decode_entry_body(span_of(e->body, e->size), &p->scratch, &b));
     return b;
 }
 
@@ -114,7 +116,7 @@ uint64_t provisional_encode_entries(const struct provisional *p, uint64_t after,
 enum err provisional_load_entries(struct provisional *p, struct span in, int64_t since_ms,
                                   bool estimated)
 {
-    struct take t = { .rest = in };
+    struct decoder t = { .rest = in };
     enum err e = ERR_OK;
     while (t.rest.len && e == ERR_OK) {
         struct provisional_entry head = { .id = decoder_read_u64(&t) };

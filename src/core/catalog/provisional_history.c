@@ -23,19 +23,20 @@ static const struct kv_version *previous_version(const struct provisional *p,
     return kv_get(p->now.kv, kv_key(v), v->mod_revision - 1);
 }
 
-const struct kv_version *provisional_last_registration(struct provisional *p,
-                                                       const struct kv_version *v)
+const struct kv_version *provisional_find_last_registration_version(struct provisional *p,
+                                                                    const struct kv_version *v)
 {
     for (int n = 0; n < HISTORY_MAX; n++) {
         const struct kv_version *before = previous_version(p, v);
-        if (!provisional_only_checks_changed(p, before, v))
+        if (!provisional_only_health_checks_changed(p, before, v))
             break;
         v = before;
     }
     return v;
 }
 
-bool provisional_was_check_edited(const struct provisional_history *h, struct span check)
+bool provisional_history_has_health_check_edit(const struct provisional_history *h,
+                                               struct span check)
 {
     for (const struct provisional_edit *x = h->edits; x; x = x->next)
         if (span_equal(x->check, check))
@@ -70,7 +71,8 @@ static void note_edits(struct provisional *p, const struct catalog_record *a,
 {
     for (size_t k = 0; k < a->n_checks; k++) {
         const struct catalog_check *c = &a->checks[k], *other = catalog_record_find_check(b, c->id);
-        if (provisional_was_check_edited(h, c->id) || (other && is_same_definition(p, *c, *other)))
+        if (provisional_history_has_health_check_edit(h, c->id) ||
+            (other && is_same_definition(p, *c, *other)))
             continue;
         struct provisional_edit *edit = ARENA_NEW(&p->scratch, struct provisional_edit);
         *edit = (struct provisional_edit){ c->id, h->edits };
@@ -81,11 +83,11 @@ static void note_edits(struct provisional *p, const struct catalog_record *a,
 static const struct kv_version *committed(struct provisional *p, enum catalog_op op,
                                           const struct catalog_key_parts *at)
 {
-    return kv_get(p->now.kv, provisional_key_for_op(op, at, &p->scratch), 0);
+    return kv_get(p->now.kv, provisional_build_store_key_for_op(op, at, &p->scratch), 0);
 }
 
-struct catalog_key_parts provisional_find_committed_key(struct provisional *p,
-                                                        struct catalog_key_parts at)
+struct catalog_key_parts provisional_find_committed_instance_key(struct provisional *p,
+                                                                 struct catalog_key_parts at)
 {
     const struct catalog_agent *a = catalog_find_agent_in_ns(p->catalog, at.ns, at.agent);
     const struct catalog_instance *const *all = NULL;
@@ -115,7 +117,7 @@ struct provisional_history provisional_read_instance_history(struct provisional 
                                                              const struct provisional_entry *e,
                                                              const struct catalog_key_parts *at)
 {
-    struct catalog_key_parts now = provisional_find_committed_key(p, *at);
+    struct catalog_key_parts now = provisional_find_committed_instance_key(p, *at);
     const struct kv_version *v = committed(p, CATALOG_REGISTER, &now), *before;
     const struct kv_version *own = committed(p, CATALOG_REGISTER, at);
     const struct kv_version *health = committed(p, CATALOG_CHECK_UPDATE, &now);
@@ -136,7 +138,7 @@ struct provisional_history provisional_read_instance_history(struct provisional 
         /* If `e` is a registration, stop at the first committed version that changed more than
          * checks. `e` has already won the conflict with that version, so `e` counts as the newer
          * write regardless of the timestamps. */
-        if (e->op == CATALOG_REGISTER && !provisional_only_checks_changed(p, before, v))
+        if (e->op == CATALOG_REGISTER && !provisional_only_health_checks_changed(p, before, v))
             break;
         if (!provisional_is_stored_version_newer(p, v, e))
             continue;

@@ -37,10 +37,10 @@ struct provisional_body {
     struct span author;
 };
 
-struct provisional_group {
+struct provisional_instance_writes {
     struct tree_node node;
     VEC(struct provisional_entry *) entries; /* oldest first */
-    struct catalog_shadow *shadows;
+    struct catalog_overlay_entry *shadows;
     int64_t alive_ms;   /* time of the last heartbeat or passed check */
     int64_t waiting_ms; /* when the merge started to wait for a heartbeat */
     /* Wall clock time and monotonic time at which the last merge transaction was built. */
@@ -69,50 +69,54 @@ struct provisional {
 };
 
 /* provisional.c */
-struct provisional_group *provisional_find_instance_writes(struct provisional *p,
-                                                           const struct catalog_key_parts *at);
+struct provisional_instance_writes *
+provisional_find_instance_writes(struct provisional *p, const struct catalog_key_parts *at);
 /* Adds an entry with the fields of `head` and a copy of the encoded write `body`. */
 enum err provisional_insert_entry(struct provisional *p, struct provisional_entry head,
                                   struct span body) MUST_CHECK;
-void provisional_remove_entry(struct provisional *p, struct provisional_group *g, size_t at);
+void provisional_remove_entry(struct provisional *p, struct provisional_instance_writes *g,
+                              size_t at);
 /* Updates the catalog to show one instance's pending writes. Frees the group if it has none. */
-void provisional_apply_writes_to_catalog(struct provisional *p, struct provisional_group *g);
+void provisional_apply_writes_to_catalog(struct provisional *p,
+                                         struct provisional_instance_writes *g);
 /* Returns the store key that an operation writes, and on which it may conflict with a committed
  * write. */
-struct span provisional_key_for_op(enum catalog_op op, const struct catalog_key_parts *at,
-                                   struct arena *arena);
+struct span provisional_build_store_key_for_op(enum catalog_op op,
+                                               const struct catalog_key_parts *at,
+                                               struct arena *arena);
 /* Returns the key's committed revision, or 0 if the key is absent. */
-int64_t provisional_committed_revision(const struct provisional *p, struct span key);
+int64_t provisional_get_committed_key_revision(const struct provisional *p, struct span key);
 /* True for operations whose conflicts are resolved by last-writer-wins. The other operations are
  * partial edits, which are applied on top of the instance's current record. */
-bool provisional_is_last_writer_wins(enum catalog_op op);
+bool provisional_op_is_last_writer_wins(enum catalog_op op);
 
 /* provisional_codec.c */
-void provisional_encode_body(const struct provisional_body *b, struct buf *out);
-bool provisional_decode_body(struct span in, struct arena *arena, struct provisional_body *out);
+void provisional_encode_entry_body(const struct provisional_body *b, struct buf *out);
+bool provisional_decode_entry_body(struct span in, struct arena *arena,
+                                   struct provisional_body *out);
 struct provisional_body provisional_get_entry_body(struct provisional *p,
                                                    const struct provisional_entry *e);
 
 /* provisional_age.c */
-struct provisional_arrival {
+struct provisional_write_time {
     int64_t at_ms; /* PROVISIONAL_NEVER if unknown */
     bool exact;    /* true if the time comes from the member that accepted the write */
 };
-struct provisional_arrival provisional_get_write_time(const struct provisional *p, struct span key,
-                                                      int64_t revision);
+struct provisional_write_time provisional_get_write_time(const struct provisional *p,
+                                                         struct span key, int64_t revision);
 /* True if the newest known update of the check reported a different status than the pending write
  * e. */
-bool provisional_is_status_superseded(const struct provisional *p,
-                                      const struct provisional_entry *e,
-                                      const struct provisional_body *b);
+bool provisional_health_status_is_superseded(const struct provisional *p,
+                                             const struct provisional_entry *e,
+                                             const struct provisional_body *b);
 /* True if the pending write `e` is obsolete, because a later write has defined or replaced the same
  * check or maintenance setting. */
-bool provisional_is_check_edit_superseded(const struct provisional *p,
-                                          const struct provisional_entry *e,
-                                          const struct provisional_body *b, bool registered);
+bool provisional_health_check_edit_is_superseded(const struct provisional *p,
+                                                 const struct provisional_entry *e,
+                                                 const struct provisional_body *b, bool registered);
 /* True if version v of a record only edits the checks of `before`, which may be NULL. */
-bool provisional_only_checks_changed(struct provisional *p, const struct kv_version *before,
-                                     const struct kv_version *v);
+bool provisional_only_health_checks_changed(struct provisional *p, const struct kv_version *before,
+                                            const struct kv_version *v);
 
 /* provisional_history.c */
 struct provisional_edit {
@@ -134,13 +138,14 @@ struct provisional_history provisional_read_instance_history(struct provisional 
                                                              const struct catalog_key_parts *at);
 /* Returns `at` with its service name replaced by the one that the instance has in the committed
  * store. The names differ if the same instance ID was registered again under another service. */
-struct catalog_key_parts provisional_find_committed_key(struct provisional *p,
-                                                        struct catalog_key_parts at);
-bool provisional_was_check_edited(const struct provisional_history *h, struct span check);
+struct catalog_key_parts provisional_find_committed_instance_key(struct provisional *p,
+                                                                 struct catalog_key_parts at);
+bool provisional_history_has_health_check_edit(const struct provisional_history *h,
+                                               struct span check);
 /* Returns the newest version of an instance's record, at or before v, that changed more than its
  * checks. */
-const struct kv_version *provisional_last_registration(struct provisional *p,
-                                                       const struct kv_version *v);
+const struct kv_version *provisional_find_last_registration_version(struct provisional *p,
+                                                                    const struct kv_version *v);
 int64_t provisional_entry_wall_ms(const struct provisional *p, const struct provisional_entry *e);
 /* True if the committed version v has a later timestamp than the pending write e. This compares the
  * wall clocks of two members, so use it only if v's age is unknown. */
@@ -149,8 +154,9 @@ bool provisional_is_stored_version_newer(const struct provisional *p, const stru
 
 /* Applies one instance's pending writes to the catalog's overlay. If merging is set, applies only
  * the writes that win against the committed state. */
-void provisional_replay_instance_writes(struct provisional *p, struct provisional_group *g,
-                                        bool merging);
+void provisional_replay_instance_writes(struct provisional *p,
+                                        struct provisional_instance_writes *g, bool merging);
 /* True if the instance's pending writes can be merged now; false while they wait for a heartbeat or
  * a passed check. */
-bool provisional_is_ready_to_merge(const struct provisional *p, const struct provisional_group *g);
+bool provisional_is_ready_to_merge(const struct provisional *p,
+                                   const struct provisional_instance_writes *g);

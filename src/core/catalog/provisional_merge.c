@@ -27,12 +27,13 @@ static bool has_only_later_check_edits(struct provisional *p, struct span key,
 {
     if (e->op != CATALOG_REGISTER)
         return false;
-    const struct kv_version *v = provisional_last_registration(p, kv_get(p->now.kv, key, 0));
+    const struct kv_version *v =
+        provisional_find_last_registration_version(p, kv_get(p->now.kv, key, 0));
     return v->mod_revision <= e->seen || !provisional_is_stored_version_newer(p, v, e);
 }
 
 /* Returns the time of the instance's last heartbeat, passed check or client write. */
-static int64_t last_activity_ms(const struct provisional_group *g)
+static int64_t last_activity_ms(const struct provisional_instance_writes *g)
 {
     int64_t last = g->alive_ms;
     for (size_t i = 0; i < g->entries.n; i++)
@@ -46,7 +47,7 @@ static int64_t last_activity_ms(const struct provisional_group *g)
  * loses if none comes. A new client write counts as activity and ends the wait, so new writes are
  * never delayed by it. */
 static enum provisional_fate fate_by_heartbeat(const struct provisional *p,
-                                               const struct provisional_group *g,
+                                               const struct provisional_instance_writes *g,
                                                const struct provisional_entry *e)
 {
     int64_t active_ms = last_activity_ms(g), silent_ms = p->now.clock_ms - active_ms;
@@ -63,11 +64,12 @@ static enum provisional_fate fate_by_heartbeat(const struct provisional *p,
 /* Decides whether the pending write `e` overwrites the committed version of `key`, is dropped, or
  * must wait. The write that was accepted later wins. The committed write's time may be an estimate
  * that another member can still correct; *sure is set if `e` loses regardless of any correction. */
-static enum provisional_fate compete(struct provisional *p, const struct provisional_group *g,
+static enum provisional_fate compete(struct provisional *p,
+                                     const struct provisional_instance_writes *g,
                                      const struct provisional_entry *e, struct span key, bool *sure)
 {
-    int64_t revision = provisional_committed_revision(p, key);
-    struct provisional_arrival a = provisional_get_write_time(p, key, revision);
+    int64_t revision = provisional_get_committed_key_revision(p, key);
+    struct provisional_write_time a = provisional_get_write_time(p, key, revision);
     bool unchanged = revision == e->seen;
     bool recent = !e->estimated && p->now.clock_ms - e->accepted_ms < CATALOG_TOMBSTONE_MS;
     *sure = a.at_ms > e->accepted_ms && (a.exact || !unchanged);
@@ -92,7 +94,7 @@ static bool is_check_edit(const struct provisional_entry *e)
 
 /* True if an earlier pending write registered the instance or added a check, and has lost its
  * conflict with the committed state. */
-static bool follows_lost_definition(const struct provisional_group *g,
+static bool follows_lost_definition(const struct provisional_instance_writes *g,
                                     const struct provisional_entry *e)
 {
     for (size_t i = 0; g->entries.items[i] != e; i++) {
@@ -107,26 +109,27 @@ static bool follows_lost_definition(const struct provisional_group *g,
 /* True if the pending write `e`, which changes a check or the maintenance mode, was made obsolete
  * by a later committed write. The later write may be to another key than the one that `e` writes.
  * For example, the instance may have been deregistered since. */
-static bool is_outdated(struct provisional *p, const struct provisional_group *g,
+static bool is_outdated(struct provisional *p, const struct provisional_instance_writes *g,
                         const struct provisional_entry *e, const struct provisional_body *b,
                         bool registered)
 {
     if (e->op == CATALOG_REGISTER || e->op == CATALOG_DEREGISTER)
         return false;
-    if (provisional_is_check_edit_superseded(p, e, b, registered))
+    if (provisional_health_check_edit_is_superseded(p, e, b, registered))
         return true;
     struct provisional_history h = provisional_read_instance_history(p, e, &b->place);
-    struct span record = provisional_key_for_op(CATALOG_REGISTER, &b->place, &p->scratch);
+    struct span record =
+        provisional_build_store_key_for_op(CATALOG_REGISTER, &b->place, &p->scratch);
     if (e->op == CATALOG_MAINTAIN)
         return h.deregistered && was_written_later(p, record, e);
     struct span id = e->op == CATALOG_CHECK_ADD ? b->write.check->id : b->write.check_id;
     if (is_check_edit(e))
-        return h.deregistered || provisional_was_check_edited(&h, id);
+        return h.deregistered || provisional_history_has_health_check_edit(&h, id);
     /* Drop a pending status update if its check has since been removed or redefined. Only the
      * registration's history shows that. The health key does not, because a redefined check gets
      * its initial status without a write to that key. */
     if ((h.deregistered && !registered) ||
-        (provisional_was_check_edited(&h, id) && follows_lost_definition(g, e)))
+        (provisional_history_has_health_check_edit(&h, id) && follows_lost_definition(g, e)))
         return true;
     const struct catalog_check *c = catalog_record_find_check(&h.record, id);
     return h.health_changed && c && c->since_ms > provisional_entry_wall_ms(p, e);
@@ -134,7 +137,7 @@ static bool is_outdated(struct provisional *p, const struct provisional_group *g
 
 /* True if a pending check update is younger than both its check's TTL and one hour. After the TTL,
  * either a heartbeat has replaced the update or the check has expired. */
-static bool is_within_ttl(struct provisional *p, const struct provisional_group *g,
+static bool is_within_ttl(struct provisional *p, const struct provisional_instance_writes *g,
                           const struct provisional_entry *e, const struct provisional_body *b)
 {
     struct provisional_history h = provisional_read_instance_history(p, e, &b->place);
@@ -154,40 +157,42 @@ static bool is_within_ttl(struct provisional *p, const struct provisional_group 
  * later update reported another status, or if it is too old. It is also dropped if the instance's
  * health key has changed since `e` was accepted and a registration is newer than `e`, because the
  * new registration may have reset the status. is_outdated handles the other conflicts. */
-static bool is_stale_update(struct provisional *p, const struct provisional_group *g,
+static bool is_stale_update(struct provisional *p, const struct provisional_instance_writes *g,
                             const struct provisional_entry *e, const struct provisional_body *b,
                             bool registered)
 {
     if (e->op != CATALOG_CHECK_UPDATE)
         return false;
-    struct span key = provisional_key_for_op(e->op, &b->place, &p->scratch);
-    if (e->verdict || provisional_is_status_superseded(p, e, b))
+    struct span key = provisional_build_store_key_for_op(e->op, &b->place, &p->scratch);
+    if (e->verdict || provisional_health_status_is_superseded(p, e, b))
         return true;
     if (registered)
         return false;
-    if (provisional_committed_revision(p, key) == e->seen)
+    if (provisional_get_committed_key_revision(p, key) == e->seen)
         return e->estimated && !is_within_ttl(p, g, e, b);
-    struct span record = provisional_key_for_op(CATALOG_REGISTER, &b->place, &p->scratch);
+    struct span record =
+        provisional_build_store_key_for_op(CATALOG_REGISTER, &b->place, &p->scratch);
     return !is_within_ttl(p, g, e, b) || was_written_later(p, record, e);
 }
 
 /* Decides for each of an instance's pending writes whether it wins against the committed state.
  * Returns true if the merge must wait for a heartbeat. Before the merge the decision is tentative,
  * so a pending write stays visible in the catalog unless it is certain to lose. */
-static bool decide(struct provisional *p, struct provisional_group *g, bool merging)
+static bool decide(struct provisional *p, struct provisional_instance_writes *g, bool merging)
 {
     bool registered = false, waits = false, sure;
     for (size_t i = 0; i < g->entries.n; i++) {
         struct provisional_entry *e = g->entries.items[i];
         struct provisional_body b = provisional_get_entry_body(p, e);
-        struct span key = provisional_key_for_op(e->op, &b.place, &p->scratch);
+        struct span key = provisional_build_store_key_for_op(e->op, &b.place, &p->scratch);
         e->fate = PROVISIONAL_WINS;
         if (merging &&
             (is_stale_update(p, g, e, &b, registered) || is_outdated(p, g, e, &b, registered))) {
             e->fate = PROVISIONAL_LOSES;
             continue;
         }
-        if (!provisional_is_last_writer_wins(e->op) || (registered && e->op == CATALOG_DEREGISTER))
+        if (!provisional_op_is_last_writer_wins(e->op) ||
+            (registered && e->op == CATALOG_DEREGISTER))
             continue;
         e->fate = compete(p, g, e, key, &sure);
         if (e->fate == PROVISIONAL_LOSES && !sure && !merging && g->waiting_ms == PROVISIONAL_NEVER)
@@ -199,7 +204,8 @@ static bool decide(struct provisional *p, struct provisional_group *g, bool merg
     return waits;
 }
 
-bool provisional_is_ready_to_merge(const struct provisional *p, const struct provisional_group *g)
+bool provisional_is_ready_to_merge(const struct provisional *p,
+                                   const struct provisional_instance_writes *g)
 {
     if (g->waiting_ms == PROVISIONAL_NEVER)
         return true;
@@ -213,15 +219,16 @@ bool provisional_is_ready_to_merge(const struct provisional *p, const struct pro
 
 /* ---- replaying ---- */
 
-static struct catalog_scope scope_of(struct provisional *p, const struct provisional_entry *e,
-                                     const struct catalog_key_parts *at)
+static struct catalog_write_context scope_of(struct provisional *p,
+                                             const struct provisional_entry *e,
+                                             const struct catalog_key_parts *at)
 {
-    return (struct catalog_scope){ .catalog = p->catalog,
-                                   .kv = p->now.kv,
-                                   .ns = at->ns,
-                                   .agent = at->agent,
-                                   .now_ms = provisional_entry_wall_ms(p, e),
-                                   .arena = &p->scratch };
+    return (struct catalog_write_context){ .catalog = p->catalog,
+                                           .kv = p->now.kv,
+                                           .ns = at->ns,
+                                           .agent = at->agent,
+                                           .now_ms = provisional_entry_wall_ms(p, e),
+                                           .arena = &p->scratch };
 }
 
 static int64_t delay_ms(const struct provisional *p, int64_t accepted_wall_ms)
@@ -231,8 +238,8 @@ static int64_t delay_ms(const struct provisional *p, int64_t accepted_wall_ms)
 
 /* Stores the transaction's writes as uncommitted values in the catalog. Skips keys that belong to
  * an instance other than g's. */
-static void apply_to_overlay(struct provisional *p, struct provisional_group *g,
-                             const struct catalog_scope *x, const struct catalog_write *w,
+static void apply_to_overlay(struct provisional *p, struct provisional_instance_writes *g,
+                             const struct catalog_write_context *x, const struct catalog_write *w,
                              const struct txn *t)
 {
     for (size_t i = 0; i < t->n_ops; i++) {
@@ -245,7 +252,8 @@ static void apply_to_overlay(struct provisional *p, struct provisional_group *g,
         bool ends_maintenance = span_is(value, CATALOG_NOT_MAINTAINED);
         if (!span_equal(at.id, w->id) || (ends_maintenance && w->op == CATALOG_REGISTER && !w->on))
             continue;
-        struct catalog_shadow *s = catalog_overlay_put(p->catalog, x, &g->shadows, key, value);
+        struct catalog_overlay_entry *s =
+            catalog_overlay_put(p->catalog, x, &g->shadows, key, value);
         if (kind == CATALOG_KEY_MAINTENANCE || span_is(value, CATALOG_GONE))
             s->late_ms = delay_ms(p, x->now_ms);
     }
@@ -254,20 +262,21 @@ static void apply_to_overlay(struct provisional *p, struct provisional_group *g,
 /* Rewrites `key` for the pending write `e`, which has won its conflict. The key is written even if
  * its value is unchanged, so that older pending writes on other members see a newer write and
  * lose. */
-static void rewrite_winner(struct provisional *p, struct provisional_group *g,
-                           const struct catalog_scope *x, const struct provisional_entry *e,
+static void rewrite_winner(struct provisional *p, struct provisional_instance_writes *g,
+                           const struct catalog_write_context *x, const struct provisional_entry *e,
                            struct span key)
 {
-    const struct kv_version *v = catalog_get_through_overlay(p->catalog, x->kv, key);
+    const struct kv_version *v = catalog_get_key_from_overlay_or_store(p->catalog, x->kv, key);
     struct span value = v                           ? kv_value(v)
                         : e->op == CATALOG_MAINTAIN ? SPAN(CATALOG_NOT_MAINTAINED)
                                                     : SPAN(CATALOG_GONE);
-    struct catalog_shadow *s = catalog_overlay_put(p->catalog, x, &g->shadows, key, value);
+    struct catalog_overlay_entry *s = catalog_overlay_put(p->catalog, x, &g->shadows, key, value);
     s->late_ms = delay_ms(p, x->now_ms);
 }
 
 /* True if the entry deregisters the instance, and no later entry registers it again. */
-static bool is_final_removal(const struct provisional_group *g, const struct provisional_entry *e)
+static bool is_final_removal(const struct provisional_instance_writes *g,
+                             const struct provisional_entry *e)
 {
     for (size_t i = g->entries.n - 1; g->entries.items[i] != e; i--)
         if (g->entries.items[i]->op == CATALOG_REGISTER &&
@@ -282,7 +291,8 @@ static bool is_final_removal(const struct provisional_group *g, const struct pro
  * If the instance's maintenance key was written after `e`, the operation on it is removed from `t`.
  * Returns false if `e` must be dropped, because the same instance ID was written later under
  * another service name. */
-static bool keep_later_writes(const struct provisional *p, const struct provisional_group *g,
+static bool keep_later_writes(const struct provisional *p,
+                              const struct provisional_instance_writes *g,
                               const struct provisional_entry *e,
                               const struct catalog_key_parts *own, struct txn *t)
 {
@@ -303,17 +313,18 @@ static bool keep_later_writes(const struct provisional *p, const struct provisio
     return true;
 }
 
-static void apply(struct provisional *p, struct provisional_group *g, struct provisional_entry *e,
-                  const struct provisional_body *b, bool merging)
+static void apply(struct provisional *p, struct provisional_instance_writes *g,
+                  struct provisional_entry *e, const struct provisional_body *b, bool merging)
 {
     const struct catalog_write *w = &b->write;
-    struct catalog_scope x = scope_of(p, e, &b->place);
+    struct catalog_write_context x = scope_of(p, e, &b->place);
     struct txn t;
-    enum err err = e->op == CATALOG_CHECK_UPDATE
-                       ? catalog_update_check(&x, w->check_id, w->status, w->text,
-                                              !e->verdict || w->status != CATALOG_CRITICAL, &t)
-                       : catalog_build_write_txn(&x, w, &t);
-    if (merging && err == ERR_OK && provisional_is_last_writer_wins(e->op) &&
+    enum err err =
+        e->op == CATALOG_CHECK_UPDATE
+            ? catalog_build_update_check_txn(&x, w->check_id, w->status, w->text,
+                                             !e->verdict || w->status != CATALOG_CRITICAL, &t)
+            : catalog_build_write_txn(&x, w, &t);
+    if (merging && err == ERR_OK && provisional_op_is_last_writer_wins(e->op) &&
         !keep_later_writes(p, g, e, &b->place, &t)) {
         e->fate = PROVISIONAL_LOSES;
         return;
@@ -323,12 +334,13 @@ static void apply(struct provisional *p, struct provisional_group *g, struct pro
      * showing the instance in maintenance. */
     struct catalog_write shown = *w;
     if (!merging && w->replace &&
-        was_written_later(p, provisional_key_for_op(CATALOG_MAINTAIN, &b->place, x.arena), e))
+        was_written_later(
+            p, provisional_build_store_key_for_op(CATALOG_MAINTAIN, &b->place, x.arena), e))
         shown.on = false;
     if (err == ERR_OK)
         apply_to_overlay(p, g, &x, &shown, &t);
-    if (provisional_is_last_writer_wins(e->op) && (err == ERR_OK || e->op == CATALOG_DEREGISTER))
-        rewrite_winner(p, g, &x, e, provisional_key_for_op(e->op, &b->place, x.arena));
+    if (provisional_op_is_last_writer_wins(e->op) && (err == ERR_OK || e->op == CATALOG_DEREGISTER))
+        rewrite_winner(p, g, &x, e, provisional_build_store_key_for_op(e->op, &b->place, x.arena));
     catalog_overlay_reindex(p->catalog, x.kv, g->shadows);
 }
 
@@ -338,16 +350,16 @@ static bool was_deregistered_later(struct provisional *p, const struct provision
                                    const struct catalog_key_parts *own,
                                    const struct catalog_key_parts *committed)
 {
-    struct span gone = catalog_last_tombstone_key(p->catalog, own);
-    if (!gone.len || span_equal(gone, provisional_key_for_op(e->op, own, &p->scratch)))
+    struct span gone = catalog_find_newest_tombstone_key(p->catalog, own);
+    if (!gone.len || span_equal(gone, provisional_build_store_key_for_op(e->op, own, &p->scratch)))
         return false;
     const struct kv_version *v =
-        kv_get(p->now.kv, provisional_key_for_op(e->op, committed, &p->scratch), 0);
+        kv_get(p->now.kv, provisional_build_store_key_for_op(e->op, committed, &p->scratch), 0);
     return (!v || catalog_is_tombstone(kv_value(v))) && was_written_later(p, gone, e);
 }
 
 /* Applies a registration, and then the check edits and statuses that were committed later. */
-static void merge_registration(struct provisional *p, struct provisional_group *g,
+static void merge_registration(struct provisional *p, struct provisional_instance_writes *g,
                                struct provisional_entry *e, const struct provisional_body *b,
                                const struct catalog_key_parts *committed)
 {
@@ -382,12 +394,12 @@ static void merge_registration(struct provisional *p, struct provisional_group *
 /* Preserves a newer maintenance setting when pending writes move an instance to another service
  * name. The setting is stored under the old name (`committed`), so the conflict check of `e` did
  * not see it. If it was written after `e`, it is applied again under the new name. */
-static void restore_later_maintenance(struct provisional *p, struct provisional_group *g,
+static void restore_later_maintenance(struct provisional *p, struct provisional_instance_writes *g,
                                       const struct provisional_entry *e, struct provisional_body b,
                                       const struct catalog_key_parts *committed)
 {
     struct provisional_entry step = { .op = CATALOG_MAINTAIN, .accepted_ms = e->accepted_ms };
-    struct span key = provisional_key_for_op(step.op, committed, &p->scratch);
+    struct span key = provisional_build_store_key_for_op(step.op, committed, &p->scratch);
     if (e->fate != PROVISIONAL_WINS || !was_written_later(p, key, e))
         return;
     b.write.op = step.op;
@@ -400,15 +412,16 @@ static void restore_later_maintenance(struct provisional *p, struct provisional_
  * newer write. This applies if `e` is a deregistration or a registration with `replace`, because
  * `e` would have ended the maintenance if it had committed in time. A maintenance that was set
  * after `e` is kept. */
-static void end_earlier_maintenance(struct provisional *p, struct provisional_group *g,
+static void end_earlier_maintenance(struct provisional *p, struct provisional_instance_writes *g,
                                     const struct provisional_entry *e, struct provisional_body b)
 {
     if (e->op != CATALOG_DEREGISTER &&
         !(e->op == CATALOG_REGISTER && b.write.replace && b.write.on))
         return;
     struct provisional_entry off = { .op = CATALOG_MAINTAIN, .accepted_ms = e->accepted_ms };
-    struct span key = provisional_key_for_op(off.op, &b.place, &p->scratch);
-    if (!catalog_get_through_overlay(p->catalog, p->now.kv, key) || was_written_later(p, key, e))
+    struct span key = provisional_build_store_key_for_op(off.op, &b.place, &p->scratch);
+    if (!catalog_get_key_from_overlay_or_store(p->catalog, p->now.kv, key) ||
+        was_written_later(p, key, e))
         return;
     b.write.op = off.op;
     b.write.on = false;
@@ -417,14 +430,14 @@ static void end_earlier_maintenance(struct provisional *p, struct provisional_gr
 
 /* Hides an instance whose pending registration waits for a heartbeat. The instance stays in the
  * index so that a heartbeat can find it. */
-static void hide(struct provisional *p, struct provisional_group *g,
+static void hide(struct provisional *p, struct provisional_instance_writes *g,
                  const struct provisional_entry *e)
 {
     struct provisional_body b = provisional_get_entry_body(p, e);
-    struct catalog_scope x = scope_of(p, e, &b.place);
-    const struct catalog_instance *i = catalog_find_by_key(p->catalog, &b.place);
+    struct catalog_write_context x = scope_of(p, e, &b.place);
+    const struct catalog_instance *i = catalog_find_instance_by_key(p->catalog, &b.place);
     struct txn t;
-    if (i && i->record && catalog_hide_instance(&x, i, &t) == ERR_OK)
+    if (i && i->record && catalog_build_hide_instance_txn(&x, i, &t) == ERR_OK)
         apply_to_overlay(p, g, &x, &b.write, &t);
     catalog_overlay_reindex(p->catalog, x.kv, g->shadows);
 }
@@ -437,8 +450,8 @@ static bool is_committed_id(const struct provisional *p, const struct catalog_ke
     return i && i->record && !kv_is_standalone_version(i->record);
 }
 
-void provisional_replay_instance_writes(struct provisional *p, struct provisional_group *g,
-                                        bool merging)
+void provisional_replay_instance_writes(struct provisional *p,
+                                        struct provisional_instance_writes *g, bool merging)
 {
     struct catalog_key_parts committed = { .id = SPAN_NONE };
     bool renamed = false;
@@ -451,7 +464,7 @@ void provisional_replay_instance_writes(struct provisional *p, struct provisiona
         /* Look up the instance's committed service name before replaying the first pending write,
          * because a replayed registration can change the name. */
         if (k == 0)
-            committed = provisional_find_committed_key(p, b.place);
+            committed = provisional_find_committed_instance_key(p, b.place);
         if (merging && e->fate == PROVISIONAL_LOSES)
             end_earlier_maintenance(p, g, e, b);
         if (e->fate == PROVISIONAL_LOSES || (merging && e->fate == PROVISIONAL_WAITS))
@@ -490,7 +503,7 @@ static bool guard_key(const struct provisional *p, struct span key, struct txn *
 
 /* Adds the write of the uncommitted value `s` to the transaction, with compares on all keys of its
  * instance. Returns false if the transaction is full. */
-static bool write_shadow(const struct provisional *p, const struct catalog_shadow *s,
+static bool write_shadow(const struct provisional *p, const struct catalog_overlay_entry *s,
                          int64_t check_late_ms, struct txn *t)
 {
     struct span key = arena_copy(t->arena, kv_key(s->version)), rest;
@@ -521,7 +534,7 @@ static bool write_shadow(const struct provisional *p, const struct catalog_shado
     return true;
 }
 
-static void plan(struct provisional *p, struct provisional_group *g, struct arena *arena,
+static void plan(struct provisional *p, struct provisional_instance_writes *g, struct arena *arena,
                  struct provisional_merge *out)
 {
     bool fits = true;
@@ -535,7 +548,7 @@ static void plan(struct provisional *p, struct provisional_group *g, struct aren
     for (size_t i = 0; i < g->entries.n; i++)
         if (is_check_edit(g->entries.items[i]) && g->entries.items[i]->fate == PROVISIONAL_WINS)
             check_late_ms = delay_ms(p, provisional_entry_wall_ms(p, g->entries.items[i]));
-    for (const struct catalog_shadow *s = g->shadows; s && fits; s = s->next)
+    for (const struct catalog_overlay_entry *s = g->shadows; s && fits; s = s->next)
         fits = write_shadow(p, s, check_late_ms, &out->txn);
     if (!fits)
         out->txn.n_ops = 0;
@@ -548,12 +561,13 @@ static void plan(struct provisional *p, struct provisional_group *g, struct aren
     }
 }
 
-bool provisional_build_next_merge(struct provisional *p, struct arena *arena,
-                                  struct provisional_merge *out)
+bool provisional_build_next_merge_txn(struct provisional *p, struct arena *arena,
+                                      struct provisional_merge *out)
 {
     struct span rest = span_from(buf_all(&p->round), p->round_at), name;
     while (span_sized(&rest, SIZE_MAX, &name)) {
-        struct provisional_group *g = (struct provisional_group *)tree_find(&p->groups, &name);
+        struct provisional_instance_writes *g =
+            (struct provisional_instance_writes *)tree_find(&p->groups, &name);
         p->round_at = p->round.len - rest.len;
         arena_reset(&p->scratch);
         if (g && !decide(p, g, true)) {
@@ -568,9 +582,10 @@ bool provisional_build_next_merge(struct provisional *p, struct arena *arena,
     return false;
 }
 
-void provisional_remove_merged(struct provisional *p, struct span group, uint64_t newest)
+void provisional_remove_merged_writes(struct provisional *p, struct span group, uint64_t newest)
 {
-    struct provisional_group *g = (struct provisional_group *)tree_find(&p->groups, &group);
+    struct provisional_instance_writes *g =
+        (struct provisional_instance_writes *)tree_find(&p->groups, &group);
     if (!g)
         return;
     for (size_t i = g->entries.n; i-- > 0;)

@@ -14,7 +14,7 @@ static size_t fill(size_t writes, size_t step, size_t text_bytes, int64_t stamp)
     alloc_heap(&heap);
     struct kv *kv = kv_open(&heap);
     struct catalog *c = catalog_open(&heap);
-    struct provisional *p = provisional_open(c, 1);
+    struct provisional *p = provisional_writes_open(c, 1);
     for (; taken < writes; taken++) {
         snprintf(id, sizeof(id), "%zu", taken * step);
         struct catalog_write w = { .op = CATALOG_DEREGISTER,
@@ -24,11 +24,11 @@ static size_t fill(size_t writes, size_t step, size_t text_bytes, int64_t stamp)
                                    .id = span_text(id),
                                    .text = span_of(text, text_bytes) };
         catalog_clear_invalidated_queries(c);
-        provisional_set_now(p, (struct provisional_now){ kv, 1, 1 });
+        provisional_set_store_and_clocks(p, (struct provisional_now){ kv, 1, 1 });
         if (provisional_add_write(p, &w, &(struct provisional_origin){ .stamp = stamp }) != ERR_OK)
             break;
     }
-    provisional_close(p);
+    provisional_writes_close(p);
     catalog_close(c);
     kv_close(kv);
     return taken;

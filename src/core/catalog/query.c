@@ -44,7 +44,7 @@ static bool equal_ignoring_case(struct span a, struct span b)
     return a.len == b.len && catalog_compare_ignoring_case(a, b) == 0;
 }
 
-bool catalog_has_tag(const struct catalog_instance *i, struct span tag)
+bool catalog_instance_has_tag(const struct catalog_instance *i, struct span tag)
 {
     bool has = false;
     for (uint32_t k = 0; !has && k < i->tags->n; k++)
@@ -57,8 +57,8 @@ uint16_t catalog_instance_weight(const struct catalog_instance *i)
     return catalog_instance_status(i) == CATALOG_WARNING ? i->warning : i->passing;
 }
 
-void catalog_read_instance(const struct catalog_instance *i, struct arena *arena,
-                           struct catalog_record *out)
+void catalog_read_instance_record(const struct catalog_instance *i, struct arena *arena,
+                                  struct catalog_record *out)
 {
     struct catalog_health h;
     if (!i->record) {
@@ -73,7 +73,7 @@ void catalog_read_instance(const struct catalog_instance *i, struct arena *arena
 }
 
 size_t catalog_get_status_history(const struct catalog_instance *i, struct arena *arena,
-                                  const struct catalog_change **out)
+                                  const struct catalog_past_status **out)
 {
     struct catalog_record r = { .n_checks = 0 };
     struct catalog_health h = { .n_changes = 0 };
@@ -83,8 +83,8 @@ size_t catalog_get_status_history(const struct catalog_instance *i, struct arena
     return h.n_changes;
 }
 
-bool catalog_in_maintenance(const struct catalog_instance *i, struct arena *arena,
-                            struct span *reason)
+bool catalog_instance_is_in_maintenance(const struct catalog_instance *i, struct arena *arena,
+                                        struct span *reason)
 {
     *reason = SPAN_NONE;
     return i->maintenance && catalog_decode_maintenance(kv_value(i->maintenance), arena, reason);
@@ -129,7 +129,7 @@ struct span catalog_service_name(const struct catalog_service *s, struct arena *
 {
     struct catalog_record r;
     CHECK(s->instances.n);
-    catalog_read_instance(s->instances.items[0], arena, &r);
+    catalog_read_instance_record(s->instances.items[0], arena, &r);
     return r.name.len ? r.name : s->key;
 }
 
@@ -226,14 +226,14 @@ const struct catalog_instance *catalog_find_instance(const struct catalog_agent 
     return found;
 }
 
-bool catalog_has_duplicate_id(const struct catalog_agent *a, struct span id)
+bool catalog_agent_has_duplicate_instance_id(const struct catalog_agent *a, struct span id)
 {
     const struct catalog_instance *const *all;
     return catalog_find_instances_by_id(a, id, &all) > 1;
 }
 
-const struct catalog_instance *catalog_find_by_key(const struct catalog *c,
-                                                   const struct catalog_key_parts *p)
+const struct catalog_instance *catalog_find_instance_by_key(const struct catalog *c,
+                                                            const struct catalog_key_parts *p)
 {
     const struct catalog_ns *ns = ns_of(c, p->ns);
     const struct catalog_agent *a =
@@ -250,20 +250,20 @@ const struct catalog_instance *catalog_find_by_key(const struct catalog *c,
 
 /* ---- iterators ---- */
 
-static void open_walk(const struct tree *t, struct catalog_walk *out)
+static void open_walk(const struct tree *t, struct catalog_iterator *out)
 {
     static const struct tree_type none;
     static const struct tree empty = { .type = &none };
     tree_path_open(t ? t : &empty, &out->path);
 }
 
-void catalog_iterate_services(const struct catalog *c, struct span ns, struct catalog_walk *out)
+void catalog_iterate_services(const struct catalog *c, struct span ns, struct catalog_iterator *out)
 {
     const struct catalog_ns *in = catalog_find_namespace(c, ns);
     open_walk(in ? &in->services : NULL, out);
 }
 
-const struct catalog_service *catalog_next_service(struct catalog_walk *w)
+const struct catalog_service *catalog_next_service(struct catalog_iterator *w)
 {
     const struct catalog_service *s;
     do
@@ -272,13 +272,13 @@ const struct catalog_service *catalog_next_service(struct catalog_walk *w)
     return s;
 }
 
-void catalog_iterate_agents(const struct catalog *c, struct span ns, struct catalog_walk *out)
+void catalog_iterate_agents(const struct catalog *c, struct span ns, struct catalog_iterator *out)
 {
     const struct catalog_ns *in = catalog_find_namespace(c, ns);
     open_walk(in ? &in->agents : NULL, out);
 }
 
-const struct catalog_agent *catalog_next_agent(struct catalog_walk *w)
+const struct catalog_agent *catalog_next_agent(struct catalog_iterator *w)
 {
     return (const struct catalog_agent *)tree_path_next(&w->path);
 }

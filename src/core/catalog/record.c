@@ -10,7 +10,7 @@ static const char *const statuses[CATALOG_STATUSES] = { "passing", "warning", "c
 
 static const char *const helds[CATALOG_HELDS] = { "", "unconfirmed", "damped" };
 
-const char *catalog_status_delay_reason_text(enum catalog_held h)
+const char *catalog_status_delay_reason_text(enum catalog_status_delay_reason h)
 {
     CHECK(h < CATALOG_HELDS);
     return helds[h];
@@ -199,7 +199,7 @@ int64_t catalog_parse_commit_delay_ms(struct span value, struct span *rest)
     return ms;
 }
 
-bool catalog_value_equal(struct span stored, struct span value)
+bool catalog_values_equal_except_commit_delay(struct span stored, struct span value)
 {
     struct span rest;
     return catalog_parse_commit_delay_ms(stored, &rest) ? span_equal(rest, span_from(value, 1))
@@ -208,7 +208,7 @@ bool catalog_value_equal(struct span stored, struct span value)
 
 bool catalog_is_tombstone(struct span value)
 {
-    return catalog_value_equal(value, SPAN(CATALOG_GONE));
+    return catalog_values_equal_except_commit_delay(value, SPAN(CATALOG_GONE));
 }
 
 bool catalog_decode_record(struct span value, struct arena *arena, struct catalog_record *out)
@@ -244,7 +244,7 @@ static void read_results(const struct jdoc *v, struct catalog_check *c)
     const struct jdoc *held = jdoc_get(v, "held"), *second = jdoc_get(v, "second");
     for (int i = 1; held && held->type == JDOC_STRING && i < CATALOG_HELDS; i++)
         if (span_is(held->text, helds[i]))
-            c->held = (enum catalog_held)i;
+            c->held = (enum catalog_status_delay_reason)i;
     if (!time_of(v, "held_ms", &c->held_ms))
         c->held_ms = 0;
     c->second = second && second->type == JDOC_STRING ? catalog_parse_member_id(second->text) : 0;
@@ -256,9 +256,9 @@ static void read_history(const struct jdoc *v, struct arena *arena, struct catal
     size_t n;
     if (!items_of(v, "changes", JDOC_ARRAY, &items, &n) || n > CATALOG_CHANGES_MAX)
         return;
-    struct catalog_change *all = ARENA_ARRAY(arena, struct catalog_change, n);
+    struct catalog_past_status *all = ARENA_ARRAY(arena, struct catalog_past_status, n);
     for (size_t i = 0; i < n; i++) {
-        struct catalog_change *c = &all[out->n_changes];
+        struct catalog_past_status *c = &all[out->n_changes];
         if (items[i].type == JDOC_OBJECT && text_of(&items[i], "check", &c->check) &&
             text_of(&items[i], "output", &c->output) &&
             status_of(&items[i], "status", &c->status) &&

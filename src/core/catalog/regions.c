@@ -21,7 +21,7 @@ static bool take_segment(struct span *key, struct span *out)
     return out->len > 0 && out->len <= 3 * CATALOG_NAME_MAX;
 }
 
-bool catalog_parse_cross_region_chunk_key(struct span key, struct catalog_piece *out)
+bool catalog_parse_cross_region_chunk_key(struct span key, struct catalog_chunk_id *out)
 {
     int64_t number;
     if (!span_starts(key, SPAN(CATALOG_PIECES)))
@@ -34,7 +34,7 @@ bool catalog_parse_cross_region_chunk_key(struct span key, struct catalog_piece 
     return number < CATALOG_PIECES_MAX;
 }
 
-static struct span piece_key(const struct catalog_piece *p, uint32_t number, struct arena *arena)
+static struct span piece_key(const struct catalog_chunk_id *p, uint32_t number, struct arena *arena)
 {
     char text[NUMBER_TEXT_MAX];
     struct span digits = span_of(text, number_text(number, text));
@@ -60,7 +60,7 @@ static void write_entry(struct span agent, struct span id, enum catalog_status s
 static void write_instance(const struct catalog_instance *i, struct arena *scratch, struct buf *out)
 {
     struct catalog_record r, host;
-    catalog_read_instance(i, scratch, &r);
+    catalog_read_instance_record(i, scratch, &r);
     /* Copy the node's address into the instance, because older releases do not read published
      * nodes. */
     if (!r.address.len && i->agent->named) {
@@ -85,7 +85,7 @@ static void write_node(const struct catalog_agent *a, struct arena *scratch, str
  * move only to higher-numbered pieces. Those are written first, so that no instance is missing
  * during the update. */
 static uint32_t count_pieces(const struct catalog_service *s, const struct kv *kv,
-                             const struct catalog_piece *of, struct arena *arena)
+                             const struct catalog_chunk_id *of, struct arena *arena)
 {
     size_t instances = 0, bytes = 0;
     uint32_t n = CATALOG_PIECES_MAX;
@@ -129,9 +129,9 @@ static void fill_pieces(const struct catalog_service *s, struct buf *pieces, uin
     arena_close(&scratch);
 }
 
-size_t catalog_build_region_publish_ops(const struct catalog *c, const struct kv *kv,
-                                        const struct catalog_piece *of, struct arena *arena,
-                                        struct kv_op **out)
+size_t catalog_build_cross_region_publish_ops(const struct catalog *c, const struct kv *kv,
+                                              const struct catalog_chunk_id *of,
+                                              struct arena *arena, struct kv_op **out)
 {
     const struct catalog_ns *ns = (const struct catalog_ns *)tree_find(&c->namespaces, &of->ns);
     const struct catalog_service *s =
@@ -180,13 +180,13 @@ struct entry {
     bool is_node;
 };
 
-static struct take entries_of(struct span piece, struct arena *arena)
+static struct decoder entries_of(struct span piece, struct arena *arena)
 {
     bool known = piece.len && piece.data[0] == PIECE_VERSION;
-    return (struct take){ .rest = known ? span_from(piece, 1) : SPAN_NONE, .arena = arena };
+    return (struct decoder){ .rest = known ? span_from(piece, 1) : SPAN_NONE, .arena = arena };
 }
 
-static bool next_entry(struct take *f, const struct catalog_piece *p, struct entry *out)
+static bool next_entry(struct decoder *f, const struct catalog_chunk_id *p, struct entry *out)
 {
     struct span agent = decoder_read_bytes(f, CATALOG_ID_MAX),
                 id = decoder_read_bytes(f, CATALOG_ID_MAX);
@@ -245,23 +245,23 @@ static bool node_is_used(const struct catalog_mirror *m, struct span ns, struct 
 
 /* Updates the remote nodes listed in one published key. Call it after updating that key's
  * instances, in the same transaction. */
-static void update_nodes(struct catalog_mirror *m, const struct catalog_piece *p,
+static void update_nodes(struct catalog_mirror *m, const struct catalog_chunk_id *p,
                          struct span before, struct span now, int64_t revision, struct arena *arena)
 {
     struct kv_delete_result deleted;
     struct entry e;
-    for (struct take f = entries_of(before, arena); next_entry(&f, p, &e);) {
+    for (struct decoder f = entries_of(before, arena); next_entry(&f, p, &e);) {
         struct kv_delete node = { .key = catalog_build_key(CATALOG_SERVICES, p->ns, SPAN(""),
                                                            e.agent, SPAN(""), arena) };
         if (!node_is_used(m, p->ns, e.agent, revision))
             CHECK(kv_delete(m->kv, &node, arena, &deleted) == ERR_OK);
     }
-    for (struct take f = entries_of(now, arena); next_entry(&f, p, &e);)
+    for (struct decoder f = entries_of(now, arena); next_entry(&f, p, &e);)
         if (e.is_node)
             put_node(m->kv, &e, revision, arena);
 }
 
-void catalog_mirror_apply_change(struct catalog_mirror *m, const struct catalog_piece *p,
+void catalog_mirror_apply_change(struct catalog_mirror *m, const struct catalog_chunk_id *p,
                                  struct span before, struct span now, int64_t revision,
                                  struct arena *arena)
 {
@@ -278,9 +278,9 @@ void catalog_mirror_apply_change(struct catalog_mirror *m, const struct catalog_
     CHECK(behind <= 0 || kv_skip(m->kv, behind) == ERR_OK);
     int64_t old = kv_revision(m->kv);
     kv_begin(m->kv, 0, SPAN(""));
-    for (struct take f = entries_of(now, arena); next_entry(&f, p, &e) && !e.is_node;)
+    for (struct decoder f = entries_of(now, arena); next_entry(&f, p, &e) && !e.is_node;)
         put_entry(m->kv, &e, piece, arena);
-    for (struct take f = entries_of(before, arena); next_entry(&f, p, &e) && !e.is_node;) {
+    for (struct decoder f = entries_of(before, arena); next_entry(&f, p, &e) && !e.is_node;) {
         const struct kv_version *v = kv_get(m->kv, e.key, old + 1);
         if (v && v->mod_revision <= old && kv_lease(v) == piece)
             CHECK(kv_delete(m->kv, &(struct kv_delete){ .key = e.key }, arena, &deleted) == ERR_OK);
@@ -311,7 +311,7 @@ bool catalog_has_healthy_instance(const struct catalog_service *s, const struct 
     for (uint32_t i = 0; s && i < s->instances.n; i++) {
         bool fits = catalog_instance_status(s->instances.items[i]) <= CATALOG_WARNING;
         for (size_t k = 0; fits && k < n_tags; k++)
-            fits = catalog_has_tag(s->instances.items[i], tags[k]);
+            fits = catalog_instance_has_tag(s->instances.items[i], tags[k]);
         if (fits)
             return true;
     }
@@ -332,10 +332,10 @@ const struct catalog_region *catalog_find_failover_region(const struct catalog *
     return NULL;
 }
 
-static struct catalog_choice fit_of(const struct catalog_region_query *w, struct span name)
+static struct catalog_region_choice fit_of(const struct catalog_region_query *w, struct span name)
 {
     const struct catalog_region *other = catalog_find_region(w->regions, name);
-    struct catalog_choice c = { CATALOG_FIT_UNKNOWN, name, NULL };
+    struct catalog_region_choice c = { CATALOG_FIT_UNKNOWN, name, NULL };
     if (!other && !span_equal(name, w->regions->self))
         return c;
     c.service =
@@ -349,12 +349,12 @@ static struct catalog_choice fit_of(const struct catalog_region_query *w, struct
     return c;
 }
 
-struct catalog_choice catalog_choose_region(const struct catalog_region_query *w,
-                                            const struct span *names, size_t n)
+struct catalog_region_choice catalog_choose_region(const struct catalog_region_query *w,
+                                                   const struct span *names, size_t n)
 {
-    struct catalog_choice best = { .fit = CATALOG_FIT_UNKNOWN };
+    struct catalog_region_choice best = { .fit = CATALOG_FIT_UNKNOWN };
     for (size_t i = 0; i < n && best.fit != CATALOG_FIT; i++) {
-        struct catalog_choice c = fit_of(w, names[i]);
+        struct catalog_region_choice c = fit_of(w, names[i]);
         best = c.fit < best.fit ? c : best;
     }
     return best;

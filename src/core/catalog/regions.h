@@ -32,17 +32,17 @@ enum {
 
 /* ---- publishing ---- */
 
-struct catalog_piece {
+struct catalog_chunk_id {
     struct span region, ns, service; /* as stored in keys */
     uint32_t number;
 };
-bool catalog_parse_cross_region_chunk_key(struct span key, struct catalog_piece *out);
+bool catalog_parse_cross_region_chunk_key(struct span key, struct catalog_chunk_id *out);
 
 /* Builds the puts and deletes that publish a service to other regions, and returns their count.
  * They must be written in the order of *out. `of` names the service; of->number is ignored. */
-size_t catalog_build_region_publish_ops(const struct catalog *c, const struct kv *kv,
-                                        const struct catalog_piece *of, struct arena *arena,
-                                        struct kv_op **out);
+size_t catalog_build_cross_region_publish_ops(const struct catalog *c, const struct kv *kv,
+                                              const struct catalog_chunk_id *of,
+                                              struct arena *arena, struct kv_op **out);
 
 /* ---- mirrors ---- */
 
@@ -55,7 +55,7 @@ void catalog_mirror_close(struct catalog_mirror *m);
 /* Updates the local copy of a remote region's catalog after one of that region's published keys
  * changed from `before` to `now` at the given revision. Either value may be empty. Malformed
  * instances are skipped. Afterwards catalog_get_invalidated_queries reports what changed. */
-void catalog_mirror_apply_change(struct catalog_mirror *m, const struct catalog_piece *p,
+void catalog_mirror_apply_change(struct catalog_mirror *m, const struct catalog_chunk_id *p,
                                  struct span before, struct span now, int64_t revision,
                                  struct arena *arena);
 
@@ -105,11 +105,11 @@ struct catalog_region_query {
      * the regions matters. */
     struct span service, tag;
 };
-struct catalog_choice {
+struct catalog_region_choice {
     enum catalog_fit fit;
     struct span region;
     const struct catalog_service *service; /* the service in the chosen region, or NULL */
 };
 /* Returns the region among `names` that can serve the query best. The first one wins a tie. */
-struct catalog_choice catalog_choose_region(const struct catalog_region_query *w,
-                                            const struct span *names, size_t n);
+struct catalog_region_choice catalog_choose_region(const struct catalog_region_query *w,
+                                                   const struct span *names, size_t n);

@@ -116,8 +116,9 @@ void catalog_set_instance_address(struct catalog *c, struct catalog_instance *i,
                 index_add(c, hash_of_address(i->agent->ns->name, &i->address), i));
 }
 
-const struct catalog_instance *catalog_find_by_address(const struct catalog *c, struct span ns,
-                                                       const struct catalog_address *address)
+const struct catalog_instance *
+catalog_find_instance_by_address(const struct catalog *c, struct span ns,
+                                 const struct catalog_address *address)
 {
     char text[CATALOG_ADDRESS_TEXT];
     if (address->host == CATALOG_HOST_NAME)
@@ -152,8 +153,8 @@ static bool is_successor(const struct catalog_instance *other, const struct cata
            catalog_instance_create_revision(other) > revision;
 }
 
-bool catalog_is_address_reused(const struct catalog *c, const struct catalog_instance *i,
-                               int64_t revision)
+bool catalog_newer_instance_has_same_address(const struct catalog *c,
+                                             const struct catalog_instance *i, int64_t revision)
 {
     char text[CATALOG_ADDRESS_TEXT];
     struct span ns = i->agent->ns->name;
@@ -200,16 +201,17 @@ static bool has(const struct catalog_instance *i, struct span id, size_t *at, st
     struct catalog_record r;
     if (!i || !i->n_checks)
         return false;
-    catalog_read_instance(i, arena, &r);
+    catalog_read_instance_record(i, arena, &r);
     for (*at = 0; *at < r.n_checks; ++*at)
         if (span_equal(r.checks[*at].id, id))
             return true;
     return false;
 }
 
-const struct catalog_instance *catalog_find_check(const struct catalog *c,
-                                                  const struct catalog_agent *a, struct span id,
-                                                  size_t *at, struct arena *arena)
+const struct catalog_instance *catalog_find_instance_by_check_id(const struct catalog *c,
+                                                                 const struct catalog_agent *a,
+                                                                 struct span id, size_t *at,
+                                                                 struct arena *arena)
 {
     struct span of;
     const struct catalog_instance *i =

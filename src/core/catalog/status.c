@@ -20,16 +20,16 @@ bool catalog_must_store_next_probe_result(const struct catalog_check *c)
     return c->failed || c->passed || c->held || unexplained;
 }
 
-bool catalog_check_follows_redirects(const struct catalog_check *c)
+bool catalog_http_check_follows_redirects(const struct catalog_check *c)
 {
     size_t len = sizeof(CATALOG_NO_REDIRECTS) - 1;
     return c->target.len < len ||
            !span_is(span_from(c->target, c->target.len - len), CATALOG_NO_REDIRECTS);
 }
 
-struct span catalog_check_url(const struct catalog_check *c)
+struct span catalog_get_health_check_url(const struct catalog_check *c)
 {
-    size_t suffix = catalog_check_follows_redirects(c) ? 0 : sizeof(CATALOG_NO_REDIRECTS) - 1;
+    size_t suffix = catalog_http_check_follows_redirects(c) ? 0 : sizeof(CATALOG_NO_REDIRECTS) - 1;
     return span_of(c->target.data, c->target.len - suffix);
 }
 
@@ -39,10 +39,11 @@ static void append_history(const struct catalog_check *c, struct catalog_health 
                            struct arena *arena)
 {
     size_t n = h->n_changes < CATALOG_CHANGES_MAX ? h->n_changes : CATALOG_CHANGES_MAX - 1;
-    struct catalog_change *all = ARENA_ARRAY(arena, struct catalog_change, n + 1);
+    struct catalog_past_status *all = ARENA_ARRAY(arena, struct catalog_past_status, n + 1);
     if (n)
         memcpy(all, h->changes + (h->n_changes - n), n * sizeof(*all));
-    all[n] = (struct catalog_change){ .check = c->id,
+    all[n] =
+        (struct catalog_past_status){ .check = c->id,
                                       .output = utf8_truncate(c->output, CATALOG_CHANGE_OUTPUT_MAX),
                                       .status = c->status,
                                       .since_ms = c->since_ms };
@@ -82,8 +83,8 @@ static unsigned count_recent_failures(const struct catalog_check *c, const struc
     enum catalog_status before = CATALOG_CRITICAL;
     unsigned falls = 0;
     for (size_t i = 0; i <= h->n_changes; i++) {
-        const struct catalog_change last = { c->id, SPAN_NONE, c->status, c->since_ms };
-        const struct catalog_change *x = i < h->n_changes ? &h->changes[i] : &last;
+        const struct catalog_past_status last = { c->id, SPAN_NONE, c->status, c->since_ms };
+        const struct catalog_past_status *x = i < h->n_changes ? &h->changes[i] : &last;
         if (!span_equal(x->check, c->id))
             continue;
         falls += x->status == CATALOG_CRITICAL && before < CATALOG_CRITICAL &&
@@ -122,7 +123,7 @@ static void increment_up_to(uint16_t *in_a_row, uint16_t enough)
 }
 
 static void apply_failure(struct catalog_check *c, struct catalog_health *h,
-                          const struct catalog_result *r, int64_t now_ms, struct arena *arena)
+                          const struct catalog_probe_result *r, int64_t now_ms, struct arena *arena)
 {
     uint16_t enough = c->failures ? c->failures : 1;
     c->passed = 0;
@@ -149,7 +150,8 @@ static void apply_failure(struct catalog_check *c, struct catalog_health *h,
 }
 
 void catalog_apply_probe_result(struct catalog_check *c, struct catalog_health *h,
-                                const struct catalog_result *r, int64_t now_ms, struct arena *arena)
+                                const struct catalog_probe_result *r, int64_t now_ms,
+                                struct arena *arena)
 {
     if (r->status == CATALOG_CRITICAL) {
         apply_failure(c, h, r, now_ms, arena);

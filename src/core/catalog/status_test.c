@@ -22,7 +22,7 @@ static struct fixture setup(void)
 static enum catalog_status apply_result(struct fixture *o, enum catalog_status status,
                                         uint64_t second)
 {
-    struct catalog_result r = {
+    struct catalog_probe_result r = {
         .status = status, .output = SPAN("so it is"), .second = second, .damps = true
     };
     o->now_ms += 10000;

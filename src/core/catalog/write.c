@@ -2,15 +2,15 @@
 #include "base/check.h"
 #include "core/catalog/catalog_int.h"
 
-const struct catalog_instance *catalog_find_write_target(const struct catalog *c,
-                                                         const struct catalog_write *w, size_t *at,
-                                                         struct arena *arena)
+const struct catalog_instance *catalog_find_instance_for_write(const struct catalog *c,
+                                                               const struct catalog_write *w,
+                                                               size_t *at, struct arena *arena)
 {
     const struct catalog_agent *agent = catalog_find_agent(c, w->ns, w->agent);
     if (!agent)
         return NULL;
     if (w->op == CATALOG_CHECK_REMOVE || w->op == CATALOG_CHECK_UPDATE)
-        return catalog_find_check(c, agent, w->check_id, at, arena);
+        return catalog_find_instance_by_check_id(c, agent, w->check_id, at, arena);
     return w->id.len ? catalog_find_instance(agent, w->id) : agent->itself;
 }
 
@@ -19,7 +19,7 @@ struct catalog_key_parts catalog_key_parts_for_write(const struct catalog *c,
                                                      struct arena *arena)
 {
     size_t at;
-    const struct catalog_instance *i = catalog_find_write_target(c, w, &at, arena);
+    const struct catalog_instance *i = catalog_find_instance_for_write(c, w, &at, arena);
     struct catalog_key_parts p = { catalog_escape_name(w->ns, arena), SPAN_NONE, w->agent, w->id };
     if (w->op == CATALOG_REGISTER || (w->op == CATALOG_PUT && w->record))
         p.service = catalog_escape_name(w->record->name, arena);
@@ -34,48 +34,49 @@ struct catalog_key_parts catalog_key_parts_for_write(const struct catalog *c,
 
 /* Builds the transaction for a client's update of a TTL check. Most updates only repeat the current
  * status, so that case returns an empty transaction without parsing the record. */
-static enum err plan_check_update(const struct catalog_scope *x, const struct catalog_write *w,
-                                  struct txn *out)
+static enum err plan_check_update(const struct catalog_write_context *x,
+                                  const struct catalog_write *w, struct txn *out)
 {
     size_t at = 0;
-    const struct catalog_instance *i = catalog_find_write_target(x->catalog, w, &at, x->arena);
+    const struct catalog_instance *i =
+        catalog_find_instance_for_write(x->catalog, w, &at, x->arena);
     out->n_ops = out->n_compares = 0;
     if (!i || !(i->ttls >> at & 1))
         return ERR_CHECK_NOT_FOUND;
     if (!i->hidden && !i->held && catalog_get_check_status(i, at) == w->status)
         return ERR_OK;
-    return catalog_update_check(x, w->check_id, w->status, w->text, true, out);
+    return catalog_build_update_check_txn(x, w->check_id, w->status, w->text, true, out);
 }
 
 /* Builds a registration that replaces the old record. If the request also turns on maintenance,
  * that is done in the same transaction, so that the instance gets no traffic before its maintenance
  * starts. */
-static enum err plan_overwrite(const struct catalog_scope *x, const struct catalog_write *w,
+static enum err plan_overwrite(const struct catalog_write_context *x, const struct catalog_write *w,
                                struct txn *out)
 {
-    enum err e = catalog_register_overwrite(x, w->id, w->record, out);
+    enum err e = catalog_build_overwrite_instance_txn(x, w->id, w->record, out);
     if (e != ERR_OK || !w->text.len)
         return e;
     return catalog_add_maintenance_to_txn(x, w->record->name, w->id, w->text, out);
 }
 
-enum err catalog_build_write_txn(const struct catalog_scope *x, const struct catalog_write *w,
-                                 struct txn *out)
+enum err catalog_build_write_txn(const struct catalog_write_context *x,
+                                 const struct catalog_write *w, struct txn *out)
 {
     switch (w->op) {
     case CATALOG_REGISTER:
         return w->anew ? plan_overwrite(x, w, out)
-                       : catalog_register(x, w->id, w->record, w->replace, out);
+                       : catalog_build_register_txn(x, w->id, w->record, w->replace, out);
     case CATALOG_PUT:
-        return catalog_register_external(x, w->id, w->record, w->check, w->n_checks, out);
+        return catalog_build_register_external_txn(x, w->id, w->record, w->check, w->n_checks, out);
     case CATALOG_DEREGISTER:
-        return catalog_deregister(x, w->id, out);
+        return catalog_build_deregister_txn(x, w->id, out);
     case CATALOG_MAINTAIN:
-        return catalog_set_maintenance(x, w->id, w->on, w->text, out);
+        return catalog_build_set_maintenance_txn(x, w->id, w->on, w->text, out);
     case CATALOG_CHECK_ADD:
-        return catalog_add_check(x, w->id, w->check, out);
+        return catalog_build_add_check_txn(x, w->id, w->check, out);
     case CATALOG_CHECK_REMOVE:
-        return catalog_remove_check(x, w->check_id, out);
+        return catalog_build_remove_check_txn(x, w->check_id, out);
     case CATALOG_CHECK_UPDATE:
         return plan_check_update(x, w, out);
     }

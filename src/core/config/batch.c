@@ -157,7 +157,7 @@ static void build_txn(struct arena *arena, struct kv_compare compare, const stru
     *out = (struct kv_txn){ .compares = one, .n_compares = 1, .success = ops, .n_success = n };
 }
 
-void batch_build_put_header_txn(const struct batch *b, struct arena *arena, struct kv_txn *out)
+void batch_build_txn_to_store_header(const struct batch *b, struct arena *arena, struct kv_txn *out)
 {
     struct kv_op *op = ARENA_NEW(arena, struct kv_op);
     struct span key = key_of(BATCH_HEAD, b->id, -1, arena);
@@ -191,9 +191,9 @@ static size_t step_size(const struct change *items, size_t n)
     return i;
 }
 
-size_t batch_build_save_step_txn(const struct batch *b, int64_t revision, int64_t step,
-                                 const struct change *items, size_t n, struct arena *arena,
-                                 struct kv_txn *out)
+size_t batch_build_txn_to_store_step(const struct batch *b, int64_t revision, int64_t step,
+                                     const struct change *items, size_t n, struct arena *arena,
+                                     struct kv_txn *out)
 {
     struct kv_op *op = ARENA_NEW(arena, struct kv_op);
     struct buf data;
@@ -275,8 +275,8 @@ static bool read_change(struct span *data, struct change *x)
     return x->deletes || (x->type < KV_TYPE_COUNT && span_sized(data, data->len, &x->value));
 }
 
-bool batch_build_apply_step_txn(const struct batch *b, const struct kv_version *next,
-                                const struct kv *kv, struct arena *arena, struct kv_txn *out)
+bool batch_build_txn_to_apply_step(const struct batch *b, const struct kv_version *next,
+                                   const struct kv *kv, struct arena *arena, struct kv_txn *out)
 {
     struct span data = kv_value(next), key = kv_key(next), all = keys_prefix(KEYS_BATCH);
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, KV_OPS_MAX);

@@ -70,7 +70,7 @@ struct kv_op change_log_build_put_op(struct span key, struct span why, struct ar
 /* Looks up the change log message of a version. The message's key is built in a buffer of
  * KEYS_BUFFER_BYTES, which is enough for every config and flag. A longer key cannot have a change
  * log. */
-struct span change_log_for_version(const struct kv *kv, const struct kv_version *v)
+struct span change_log_get_for_key_version(const struct kv *kv, const struct kv_version *v)
 {
     uint8_t room[KEYS_BUFFER_BYTES];
     struct span key = kv_key(v), own = SPAN("confman/"), root = keys_prefix(KEYS_LOG);
@@ -140,8 +140,8 @@ static void check_version(struct change_set *c, const struct change *x)
         f->version = version;
 }
 
-bool change_ends_rollout(const struct change_set *c, struct span key, struct span value,
-                         struct arena *arena)
+bool change_would_end_active_rollout(const struct change_set *c, struct span key, struct span value,
+                                     struct arena *arena)
 {
     if (!c->world || !c->world->rollouts || !c->consent || c->consent->as_draft ||
         !rollout_find_by_changed_key(rollout_active_set(c->world->rollouts), key))
@@ -189,7 +189,7 @@ static bool must_rewrite(struct rewriter *r, const struct change_set *c, const s
         return true;
     if (x->deletes || r->when == REWRITE_NEVER)
         return false;
-    return change_ends_rollout(c, x->key, x->value, arena) ||
+    return change_would_end_active_rollout(c, x->key, x->value, arena) ||
            (r->when == REWRITE_FOR_DRAFTS && span_starts(x->key, keys_prefix(KEYS_FLAG)) &&
             flagset_is_flag_switched_off(x->value, arena) && is_scheduled(r, kv, x, arena));
 }
@@ -308,7 +308,7 @@ bool change_set_exceeds_one_txn(const struct change_set *c)
 
 /* Builds the change set's transaction. It is also built for a dry run, in which
  * config_validate_request validates it and keeps it from being written. */
-void change_build_txn(struct change_set *c, struct arena *arena, struct outcome *out)
+void change_set_build_txn(struct change_set *c, struct arena *arena, struct outcome *out)
 {
     size_t max = c->log.len ? CHANGES_MAX / 2 : CHANGES_MAX;
     *out = (struct outcome){ .kind = OUTCOME_WRITES, .version = -1, .set = c };
@@ -345,7 +345,7 @@ void change_set_plan_and_build_txn(struct change_set *c, const struct kv *kv, st
         outcome_set_error(out, e, NULL);
         return;
     }
-    bool names_keys = c->plan == change_set_plan_listed_changes || c->n_keys;
+    bool names_keys = c->plan == change_set_plan_from_request_items || c->n_keys;
     drop_unchanged(c, kv, names_keys ? REWRITE_FOR_DRAFTS : REWRITE_FOR_ROLLOUTS, arena);
-    change_build_txn(c, arena, out);
+    change_set_build_txn(c, arena, out);
 }

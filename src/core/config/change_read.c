@@ -266,8 +266,8 @@ void change_set_parse_items(struct change_set *c, struct arena *arena)
     }
 }
 
-enum err change_set_plan_listed_changes(struct change_set *c, const struct kv *kv,
-                                        struct arena *arena)
+enum err change_set_plan_from_request_items(struct change_set *c, const struct kv *kv,
+                                            struct arena *arena)
 {
     (void)kv;
     change_set_parse_items(c, arena);

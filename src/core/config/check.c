@@ -11,14 +11,14 @@
 #include "wire/protobuf/protobuf.h"
 
 struct validator {
-    struct variant_check *variants; /* NULL until a flag or shared rule is written */
-    struct prerequisite_check *prerequisites;
+    struct variant_checker *variants; /* NULL until a flag or shared rule is written */
+    struct prerequisite_checker *prerequisites;
     const struct config_callbacks *world;
     const struct config_write_options *consent;
     const struct kv *kv;
     struct arena *arena; /* the request's arena; holds the reported errors */
     struct arena *scratch;
-    struct config_faults *faults;
+    struct config_errors *faults;
     uint64_t steps; /* schema validation steps used so far */
     enum err err;   /* the first error */
     bool ignores_rollouts, changes_environments;
@@ -28,11 +28,11 @@ struct validator {
     struct read_set seen; /* keys read while resolving references */
     struct arena kept;    /* memory for the cycle finder, which is created on first use */
     struct cycles *cycles;
-    struct dangling dangling;
+    struct dangling_refs_search dangling;
     struct impact impact; /* computed only if schemas or guards exist; allocated in `kept` */
 };
 
-static void add_error(struct validator *c, enum err e, const struct config_fault *fault)
+static void add_error(struct validator *c, enum err e, const struct config_error *fault)
 {
     c->err = c->err == ERR_OK ? e : c->err;
     config_error_add(c->faults, fault, c->arena);
@@ -55,7 +55,7 @@ static bool read_tree(struct validator *c, struct config *config)
     if (config_value_parse(config->value, config->type, c->scratch, &config->tree, &fault) ==
         ERR_OK)
         return true;
-    struct config_fault f = { .environment = config->environment,
+    struct config_error f = { .environment = config->environment,
                               .key = config->key,
                               .message = span_text(fault.why) };
     add_error(c, ERR_SCHEMA_VIOLATED, &f);
@@ -67,7 +67,7 @@ static bool read_tree(struct validator *c, struct config *config)
 static bool check_schema_match(struct validator *c, struct config *config, struct span name,
                                const struct schema *schema)
 {
-    struct config_fault f = { .environment = config->environment,
+    struct config_error f = { .environment = config->environment,
                               .key = config->key,
                               .by = "schema",
                               .name = name,
@@ -110,7 +110,7 @@ static bool check_cycles(struct validator *c, const struct config *config)
     enum err e = reference_find_cycle(c->cycles, config->environment, config->key, &by);
     if (e == ERR_OK)
         return true;
-    struct config_fault f = {
+    struct config_error f = {
         .environment = config->environment,
         .key = config->key,
         .message = ARENA_JOIN(
@@ -136,7 +136,7 @@ static bool check_references(struct validator *c, struct config *config)
         resolve(r, config->full, config->environment, config->value, config->type, &config->value);
     if (e == ERR_OK)
         return check_cycles(c, config);
-    struct config_fault f = { .environment = config->environment,
+    struct config_error f = { .environment = config->environment,
                               .key = config->key,
                               .pointer = arena_copy(c->arena, r->pointer),
                               .message = arena_copy(c->arena, span_text(r->detail)) };
@@ -148,7 +148,7 @@ static void on_dangling_reference(void *context, enum link_kind kind, struct spa
                                   struct span environment, struct span name)
 {
     struct validator *c = context;
-    struct config_fault f = { .environment = c->dangling.environment,
+    struct config_error f = { .environment = c->dangling.environment,
                               .key = arena_copy(c->arena, c->dangling.name) };
     dangling_build_error(c->world, kind, key, environment, name, c->arena, &f);
     add_error(c, ERR_REFERRED, &f);
@@ -163,7 +163,7 @@ static void check_still_referenced(struct validator *c, struct span key, struct 
     if (c->consent->forced || !now || !link_parse_store_key(key, &kind, &environment, &name))
         return;
     c->dangling.scratch = c->scratch;
-    struct config_fault f = { .message =
+    struct config_error f = { .message =
                                   SPAN("too many shared rules are removed to check which flags use "
                                        "them: remove fewer at once, or use force=true") };
     if (kind != LINK_RULE)
@@ -175,7 +175,7 @@ static void check_still_referenced(struct validator *c, struct span key, struct 
 static void add_limit_error(struct validator *c)
 {
     add_error(c, ERR_REFERENCE_LIMIT,
-              &(struct config_fault){ .message = SPAN(IMPACT_OVER_MESSAGE) });
+              &(struct config_error){ .message = SPAN(IMPACT_OVER_MESSAGE) });
 }
 
 /* Compiling is charged to the work budget: a request can use more schemas than the cache holds. */
@@ -204,7 +204,7 @@ static bool check_config(struct validator *c, struct config *config)
         return true;
     if (!check_references(c, config))
         return true; /* keep validating, so that errors in other configs are reported too */
-    while (c->schemas && config_rule_walk_next_name(&walk)) {
+    while (c->schemas && config_next_schema_or_guard_name_for_key(&walk)) {
         const struct kv_version *v = config_rule_find(c->kv, KEYS_SCHEMA, walk.name, c->scratch);
         if (v && !check_schema_match(c, config, walk.name, get_schema(c, v)))
             return false;
@@ -220,7 +220,7 @@ static bool check_config(struct validator *c, struct config *config)
 
 static void check_count(struct validator *c, enum keys_name rules, struct span key)
 {
-    struct config_fault f = { .message = span_text(err_native_text(ERR_RULES_TOO_MANY)) };
+    struct config_error f = { .message = span_text(err_native_text(ERR_RULES_TOO_MANY)) };
     if (!kv_get(c->kv, key, 0) && config_rule_count(c->kv, rules, c->scratch) >= RULES_MAX)
         add_error(c, ERR_RULES_TOO_MANY, &f);
 }
@@ -232,7 +232,7 @@ static void check_schema(struct validator *c, const struct kv_put *put)
     check_count(c, KEYS_SCHEMA, put->key);
     enum err e = schemas_validate_definition(c->world->schemas, put->value, report);
     for (size_t i = 0; i < report->n; i++) {
-        struct config_fault f = { .pointer = report->items[i].pointer,
+        struct config_error f = { .pointer = report->items[i].pointer,
                                   .message = report->items[i].message };
         add_error(c, e, &f);
     }
@@ -242,20 +242,20 @@ static void check_schema(struct validator *c, const struct kv_put *put)
 
 static void on_guard_error(void *context, struct span pointer, const char *why)
 {
-    struct config_fault f = { .pointer = pointer, .message = span_text(why) };
+    struct config_error f = { .pointer = pointer, .message = span_text(why) };
     add_error(context, ERR_GUARD_INVALID, &f);
 }
 
 static void check_leases(struct validator *c, const struct guard *g, struct span guard_key)
 {
     struct span name = span_from(guard_key, keys_prefix(KEYS_GUARD).len);
-    struct span key = guard_find_leased_dependency(c->world, c->kv, g, name, c->scratch);
+    struct span key = guard_find_dependency_on_leased_key(c->world, c->kv, g, name, c->scratch);
     struct request read = { .type = REQUEST_RANGE, .range = { .key = key } };
     if (!key.len)
         return;
     if (c->world->permits && c->world->permits(c->world->context, &read) != ERR_OK)
         key = SPAN("a key");
-    struct config_fault f = { .pointer = SPAN("/refuse_raw"),
+    struct config_error f = { .pointer = SPAN("/refuse_raw"),
                               .message = arena_format_span(
                                   c->arena,
                                   "%.*s has a lease, whose end would change a guarded value: "
@@ -275,7 +275,7 @@ static void check_guard(struct validator *c, const struct kv_put *put)
              (!c->world->reporters && any.names_reporters) ||
              (!c->world->guards_11 && any.needs_version_11))
         add_error(c, ERR_LEVEL,
-                  &(struct config_fault){ .message = span_text(err_native_text(ERR_LEVEL)) });
+                  &(struct config_error){ .message = span_text(err_native_text(ERR_LEVEL)) });
     else if (any.flags && name.len && memchr(name.data, '/', name.len))
         on_guard_error(c, SPAN("/flags"),
                        "flag names have no slash, so this guard would cover no flag: give the "
@@ -288,9 +288,9 @@ static void check_guard(struct validator *c, const struct kv_put *put)
 
 /* Creates an error that names the affected value. If the caller cannot read that value, the error
  * names the written key that affects it instead. */
-static struct config_fault fault_about(struct validator *c, const struct impact_value *v)
+static struct config_error fault_about(struct validator *c, const struct impact_value *v)
 {
-    struct config_fault f = { .environment = v->environment->name, .key = v->name };
+    struct config_error f = { .environment = v->environment->name, .key = v->name };
     enum link_kind kind;
     struct span environment;
     if (!v->direct && !impact_caller_may_read_value(&c->impact, v, c->scratch) &&
@@ -307,7 +307,7 @@ static void add_guard_error(struct validator *c, const struct guard_walk *w, enu
     const struct impact_value *v = w->value;
     if (c->faults->more && c->err != ERR_OK)
         return;
-    struct config_fault f = fault_about(c, v);
+    struct config_error f = fault_about(c, v);
     f.by = guard_is_visible_to_caller(&c->impact, w) ? "guard" : NULL;
     f.name = arena_copy(c->arena, w->name);
     if (w->merged)
@@ -449,7 +449,7 @@ static void refuse_schema_author(struct validator *c, const struct impact_value 
         "your own schema would validate a value that you cannot read: you need the verb "
         "read on all parts of that value in environment %.*s",
         SPAN_ARG(v->environment->name));
-    add_error(c, ERR_PERMISSION_DENIED, &(struct config_fault){ .message = text });
+    add_error(c, ERR_PERMISSION_DENIED, &(struct config_error){ .message = text });
 }
 
 /* Validates an affected value against a schema. The error gives only the location, because the
@@ -462,7 +462,7 @@ static void enforce_schema(struct validator *c, const struct impact_value *v, st
                   v->stored[IMPACT_AFTER]) ||
         was_invalid(c, v, schema))
         return;
-    struct config_fault f = fault_about(c, v);
+    struct config_error f = fault_about(c, v);
     f.by = span_equal(f.key, v->name) ? "schema" : NULL;
     f.name = arena_copy(c->arena, name);
     f.message =
@@ -482,12 +482,12 @@ static void enforce_schemas(struct validator *c, const struct impact_value *v)
     if (span_equal(source, v->cause) && ((v->direct && !c->consent->judged) ||
                                          !resolve_has_references(v->stored[IMPACT_AFTER].value)))
         return; /* check_config has already validated this value as part of the write */
-    while (!c->impact.over && config_rule_walk_next_name(&walk)) {
+    while (!c->impact.over && config_next_schema_or_guard_name_for_key(&walk)) {
         const struct kv_version *rule = config_rule_find(c->kv, KEYS_SCHEMA, walk.name, c->scratch);
         impact_charge_work_budget(&c->impact, IMPACT_LOOKUP_COST);
         if (!rule || batch_has_checked(c, rule, source))
             continue;
-        if (schema_is_by_caller_without_read_all(&c->impact, rule) &&
+        if (schema_author_is_caller_with_limited_read(&c->impact, rule) &&
             schema_validation_would_leak_value(&c->impact, v, c->scratch))
             refuse_schema_author(c, v);
         else if (v->change)
@@ -508,7 +508,7 @@ static void check_new_leases(struct validator *c, size_t from, size_t to)
         bool refuses = false;
         while (!refuses && guard_walk_next(&w))
             refuses = w.guard.refuse_raw;
-        if (refuses && impact_adds_leased_dependency(&all, v, c->scratch))
+        if (refuses && impact_adds_dependency_on_leased_key(&all, v, c->scratch))
             add_guard_error(c, &w, ERR_GUARD_RAW,
                             "its guard has refuse_raw, and the value would depend on a key that "
                             "has a lease: write that key without a lease first");
@@ -556,7 +556,7 @@ static void on_staged_reader(void *context, const struct rollout *r, struct impa
     struct guard_walk w = { .impact = staged, .value = v, .arena = staged->arena };
     if (c->err != ERR_OK || !find_review_guard(&w))
         return;
-    struct config_fault f = { .message = arena_format_span(
+    struct config_error f = { .message = arena_format_span(
                                   c->arena,
                                   "it would change a guarded value that rollout %lld is "
                                   "delivering: wait for that rollout, or abort it",
@@ -571,7 +571,7 @@ static void add_staged_error(struct validator *c, enum err e, const struct rollo
     struct span text = arena_format_span(
         c->arena, "for the clients of rollout %lld, %s: wait for that rollout, or abort it",
         (long long)r->id, what);
-    add_error(c, e, &(struct config_fault){ .message = text });
+    add_error(c, e, &(struct config_error){ .message = text });
 }
 
 /* Reports a config that the write breaks for a rollout's clients, unless it was broken before. */
@@ -588,12 +588,12 @@ static void on_staged_config(void *context, const struct staged_config *x)
             add_staged_error(c, ERR_ROLLOUT_OVERLAPS, x->rollout, "a reference would not resolve");
         return;
     }
-    while (c->schemas && c->err == ERR_OK && config_rule_walk_next_name(&walk)) {
+    while (c->schemas && c->err == ERR_OK && config_next_schema_or_guard_name_for_key(&walk)) {
         const struct kv_version *rule = config_rule_find(c->kv, KEYS_SCHEMA, walk.name, c->scratch);
         const struct schema *schema = rule ? get_schema(c, rule) : NULL;
         if (!schema)
             continue;
-        if (x->hidden && schema_is_by_caller_without_read_all(&c->impact, rule))
+        if (x->hidden && schema_author_is_caller_with_limited_read(&c->impact, rule))
             refuse_schema_author(c, x->value);
         else if (is_invalid(c, schema, x->read[IMPACT_AFTER]) &&
                  (before != ERR_OK || !is_invalid(c, schema, x->read[IMPACT_BEFORE])))
@@ -622,7 +622,7 @@ static void check_new_rollouts(struct validator *c, size_t from, size_t to)
         struct guard_walk w = { .impact = &all, .value = v, .arena = c->scratch };
         bool guarded = find_review_guard(&w);
         const struct rollout *r =
-            guarded ? impact_find_new_dependency_in_rollout(&all, v, c->scratch) : NULL;
+            guarded ? impact_find_rollout_of_new_dependency(&all, v, c->scratch) : NULL;
         const struct rollout *hidden = NULL;
         if (guarded && c->err == ERR_OK && !(c->consent->rollout && c->consent->accepted))
             hidden = impact_find_conflicting_rollout(&c->impact, &all, v, c->scratch);
@@ -652,7 +652,7 @@ static bool must_check_rollouts(const struct validator *c)
 
 static void check_new_ancestors(struct validator *c)
 {
-    struct config_fault f;
+    struct config_error f;
     if (c->guards && c->err == ERR_OK && !c->consent->as_draft &&
         guard_forbids_new_ancestors(&c->impact, c->scratch, c->arena, &f))
         add_error(c, ERR_PERMISSION_DENIED, &f);
@@ -687,7 +687,7 @@ static void check_impact(struct validator *c, size_t from, size_t to)
 
 static void check_deleted(struct validator *c)
 {
-    struct config_fault f;
+    struct config_error f;
     for (size_t i = 0; i < c->deleted.n && !c->impact.over; i++)
         if (guard_deletion_limit_exceeded(&c->deleted, i, &c->impact, c->arena, &f))
             add_error(c, ERR_GUARD_DELETES, &f);
@@ -709,13 +709,13 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
 {
     size_t n = txn->n_compares, fixed = CONFIG_RULE_COMPARES, more = 0;
     bool fenced = c->world->guards_11 && (c->guards || c->schemas);
-    bool links = prerequisite_must_write_fence_key(c->prerequisites);
+    bool links = prerequisite_checker_must_fence_other_writes(c->prerequisites);
     struct kv_compare ranges[CONFIG_RULE_COMPARES + 1 + PARENT_COMPARES_MAX];
-    ranges[0] = config_build_unchanged_compare(c->kv, KEYS_SCHEMA);
-    ranges[1] = config_build_unchanged_compare(c->kv, KEYS_GUARD);
+    ranges[0] = config_build_prefix_unchanged_compare(c->kv, KEYS_SCHEMA);
+    ranges[1] = config_build_prefix_unchanged_compare(c->kv, KEYS_GUARD);
     /* Detect concurrent environment changes, unless the "confman/fence" compare already does. */
     if (c->changes_environments && !fenced)
-        ranges[fixed++] = config_build_unchanged_compare(c->kv, KEYS_ENV);
+        ranges[fixed++] = config_build_prefix_unchanged_compare(c->kv, KEYS_ENV);
     if (links || !fenced)
         fixed += prerequisite_build_compares(c->prerequisites, &ranges[fixed], n + fixed, c->arena);
     c->impact.structural |= links;
@@ -736,7 +736,7 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
     } else if (!read_set_build_compares(&c->seen, c->world, c->kv, all + n + fixed, room, &more)) {
         struct span text = SPAN("what it refers to is too much to be watched while "
                                 "it is written: write fewer configs at once");
-        add_error(c, ERR_REFERENCE_LIMIT, &(struct config_fault){ .message = text });
+        add_error(c, ERR_REFERENCE_LIMIT, &(struct config_error){ .message = text });
         return c->err;
     }
     *guards = (struct kv_txn){ .compares = &all[n], .n_compares = fixed + more };
@@ -762,7 +762,7 @@ static bool check_change(struct validator *c, struct span key, struct span value
 static void check_active_rollout(struct validator *c, const struct kv_op *op, struct span key)
 {
     const struct config_write_options *meant = c->consent;
-    struct config_fault f = { .by = NULL };
+    struct config_error f = { .by = NULL };
     if (!c->world->rollouts || meant->rollout || meant->as_draft || meant->judged)
         return;
     const struct rollout *r =
@@ -770,7 +770,7 @@ static void check_active_rollout(struct validator *c, const struct kv_op *op, st
     if (!r || (op->type == KV_OP_PUT && span_starts(key, keys_prefix(KEYS_FLAG)) &&
                flagset_is_flag_switched_off(op->put.value, c->scratch)))
         return;
-    if (meant->now && rollout_caller_may_bypass(r, key, c->world, c->kv, c->scratch))
+    if (meant->now && rollout_may_be_bypassed_by_caller(r, key, c->world, c->kv, c->scratch))
         return;
     rollout_split_key(key, &f.environment, &f.key);
     f.message = arena_format_span(
@@ -796,33 +796,33 @@ static void check_environment(struct validator *c, struct span key, bool deletes
         return;
     struct span name = span_from(key, keys_prefix(KEYS_ENV).len);
     struct span text = arena_format_span(c->arena, "environment %.*s: %s", SPAN_ARG(name), why);
-    add_error(c, e, &(struct config_fault){ .message = text });
+    add_error(c, e, &(struct config_error){ .message = text });
 }
 
 static void check_prerequisites(struct validator *c, const struct kv_put *put)
 {
-    struct config_fault f;
+    struct config_error f;
     /* Skip the final write of a rollout. The prerequisites of its flags were already checked when
      * the rollout started, and again whenever an environment's parent changed. */
     if ((c->consent->rollout && c->consent->accepted) ||
         span_starts(put->key, keys_prefix(KEYS_CONFIG)))
         return;
     if (!c->prerequisites)
-        c->prerequisites = prerequisite_check_open(c->world, c->kv, c->resolving.txn, &c->kept);
-    if (prerequisite_check_rejects_put(c->prerequisites, put, c->arena, &f))
+        c->prerequisites = prerequisite_checker_open(c->world, c->kv, c->resolving.txn, &c->kept);
+    if (prerequisite_checker_rejects_put(c->prerequisites, put, c->arena, &f))
         add_error(c, ERR_PERMISSION_DENIED, &f);
 }
 
 static void check_variants(struct validator *c, const struct kv_put *put)
 {
-    struct config_fault f;
+    struct config_error f;
     if (c->consent->judged || c->consent->accepted ||
         !(span_starts(put->key, keys_prefix(KEYS_FLAG)) ||
           span_starts(put->key, keys_prefix(KEYS_FLAGSET))))
         return;
     if (!c->variants)
-        c->variants = variant_check_open(c->world, c->kv, c->resolving.txn, &c->kept);
-    if (variant_check_find_error(c->variants, put, c->scratch, c->arena, &f))
+        c->variants = variant_checker_open(c->world, c->kv, c->resolving.txn, &c->kept);
+    if (variant_checker_find_undefined_variant(c->variants, put, c->scratch, c->arena, &f))
         add_error(c, ERR_FLAG_INVALID, &f);
 }
 
@@ -833,7 +833,7 @@ static bool check_op(struct validator *c, const struct kv_op *op, bool *configs)
     struct span key = deletes ? op->del.key : op->put.key;
     if (op->type != KV_OP_PUT && !deletes)
         return true;
-    struct config_fault f;
+    struct config_error f;
     if (c->guards && guard_forbids_schema_change(c->world, c->kv, key, c->arena, &f))
         add_error(c, ERR_PERMISSION_DENIED, &f);
     check_active_rollout(c, op, key);
@@ -849,7 +849,7 @@ static bool check_op(struct validator *c, const struct kv_op *op, bool *configs)
         check_guard(c, &op->put);
     if (span_starts(key, keys_prefix(KEYS_ENV)))
         check_environment(c, key, deletes);
-    *configs = *configs || impact_is_tracked_key(key);
+    *configs = *configs || impact_analysis_applies_to_key(key);
     if (!span_starts(key, keys_prefix(KEYS_CONFIG)))
         return true;
     return check_change(c, key, deletes ? SPAN_NONE : op->put.value, deletes ? 0 : op->put.type,
@@ -862,7 +862,7 @@ static void validator_open(struct validator *c, const struct kv *kv, const struc
     c->kv = kv;
     c->scratch = scratch;
     c->seen = (struct read_set){ .arena = c->arena };
-    c->dangling = (struct dangling){
+    c->dangling = (struct dangling_refs_search){
         .world = c->world, .kv = kv, .txn = txn, .tell = on_dangling_reference, .context = c
     };
     c->resolving = (struct resolving){ .world = c->world, .kv = kv, .txn = txn, .seen = &c->seen };
@@ -879,7 +879,7 @@ static void validator_open(struct validator *c, const struct kv *kv, const struc
 static void validator_close(struct validator *c)
 {
     if (c->variants)
-        variant_check_close(c->variants);
+        variant_checker_close(c->variants);
     c->variants = NULL;
     arena_close(c->scratch);
     arena_close(&c->kept);
@@ -888,7 +888,7 @@ static void validator_close(struct validator *c)
 enum err config_validate_txn(const struct config_callbacks *world,
                              const struct config_write_options *consent, const struct kv *kv,
                              struct kv_txn *txn, struct arena *arena, struct kv_txn *guards,
-                             struct config_faults *faults)
+                             struct config_errors *faults)
 {
     struct arena scratch;
     struct validator c = { .world = world, .consent = consent, .arena = arena, .faults = faults };
@@ -909,7 +909,7 @@ enum err config_validate_txn(const struct config_callbacks *world,
 
 enum err config_check_guards(const struct config_callbacks *world,
                              const struct config_write_options *consent, const struct kv *kv,
-                             struct kv_op op, struct arena *arena, struct config_faults *faults)
+                             struct kv_op op, struct arena *arena, struct config_errors *faults)
 {
     struct arena scratch;
     struct kv_txn txn = { .success = &op, .n_success = 1 };
@@ -938,7 +938,7 @@ struct review {
 struct review *config_validator_open(const struct config_callbacks *world,
                                      const struct config_write_options *consent,
                                      const struct kv_txn *all, struct arena *arena,
-                                     struct config_faults *faults)
+                                     struct config_errors *faults)
 {
     struct review *r = ARENA_NEW(arena, struct review);
     r->checking =
@@ -947,8 +947,8 @@ struct review *config_validator_open(const struct config_callbacks *world,
     return r;
 }
 
-enum err config_validator_check_next(struct review *r, const struct kv *kv, size_t budget,
-                                     bool *more)
+enum err config_validator_check_next_changes(struct review *r, const struct kv *kv, size_t budget,
+                                             bool *more)
 {
     struct validator *c = &r->checking;
     struct arena scratch;

@@ -53,7 +53,7 @@ bool config_value_from_json(const struct jdoc *value, const struct jdoc *type, s
                             const char **detail);
 void config_write_json(struct jsonw *w, const struct jdoc *v); /* Writes a parsed tree as JSON. */
 /* Writes a stored value as JSON. Bytes that are not valid UTF-8 are written in base64. */
-void config_write_bare_value(struct jsonw *w, struct span value, uint8_t type);
+void config_write_value_without_type(struct jsonw *w, struct span value, uint8_t type);
 /* Writes the two fields "value" and "type". */
 void config_write_value_and_type(struct jsonw *w, struct span value, uint8_t type);
 /* Parses a stored value into the tree that schemas validate, allocated in the arena. Errors:
@@ -75,8 +75,9 @@ size_t environment_load_ancestry(const struct kv *kv, struct span name, int64_t 
                                  struct arena *arena, struct span *out);
 /* True if the records of these environments can still be read at `revision`; false if they have
  * been compacted. */
-bool environment_ancestry_is_uncompacted(const struct kv *kv, int64_t revision, struct arena *arena,
-                                         const struct span *chain, size_t n);
+bool environment_ancestry_readable_at_revision(const struct kv *kv, int64_t revision,
+                                               struct arena *arena, const struct span *chain,
+                                               size_t n);
 /* Fills out with the environment and its current ancestors, nearest first, and returns their
  * number. core/flagset needs this signature. */
 size_t environment_load_current_ancestry(const struct kv *kv, struct span name, struct arena *arena,
@@ -196,7 +197,7 @@ struct config_write_options {
 enum { CONFIG_FAULTS_MAX = 50 /* errors reported per request */ };
 
 /* One validation error of a write. The spans are allocated in the request's arena. */
-struct config_fault {
+struct config_error {
     /* The config that has the error. Both are empty if the request writes only one config, or if
      * the error is in the request body. */
     struct span environment, key;
@@ -208,15 +209,15 @@ struct config_fault {
     struct span schema_pointer; /* JSON Pointer to the violated keyword in the schema */
     struct span message;
 };
-struct config_faults {
+struct config_errors {
     /* An array of CONFIG_FAULTS_MAX, allocated when the first error is added. */
-    struct config_fault *items;
+    struct config_error *items;
     size_t n;
     bool more;
     /* if a guard refuses the write: the affected environments and guards, as JSON */
     struct span reaches;
 };
-void config_error_add(struct config_faults *faults, const struct config_fault *fault,
+void config_error_add(struct config_errors *faults, const struct config_error *fault,
                       struct arena *arena);
 
 /* ---- config schemas, compiled on first use ---- */
@@ -237,14 +238,14 @@ enum err schemas_validate_definition(struct schemas *s, struct span text,
 struct schema *schemas_compile_uncached(struct schemas *s, struct span text);
 
 /* The result of validating the existing configs that a schema would apply to. */
-struct schema_survey {
+struct schema_validation_result {
     size_t looked, broken;
     bool complete;               /* true if every matching config was examined */
-    struct config_faults faults; /* a sample of the errors */
+    struct config_errors faults; /* a sample of the errors */
 };
 void schema_validate_existing_configs(const struct config_callbacks *world, const struct kv *kv,
                                       struct span name, struct span text, struct arena *arena,
-                                      struct schema_survey *out);
+                                      struct schema_validation_result *out);
 
 /* ---- rules: schemas and guards ----
  *
@@ -253,7 +254,8 @@ void schema_validate_existing_configs(const struct config_callbacks *world, cons
  * satisfy every rule whose name matches it. */
 
 enum { RULES_MAX = 1000 /* maximum number of schemas, and separately of guards */ };
-struct span config_rule_key(enum keys_name kind, struct span name, struct arena *arena);
+struct span config_build_schema_or_guard_key(enum keys_name kind, struct span name,
+                                             struct arena *arena);
 
 /* ---- references ----
  *
@@ -325,7 +327,7 @@ size_t links_count(const struct links *l);
 /* Returns one error for each config that refers to the secret and would break if it were
  * deleted. */
 void links_find_secret_referrers(const struct config_callbacks *world, struct span name_space,
-                                 struct span path, struct arena *arena, struct config_faults *out);
+                                 struct span path, struct arena *arena, struct config_errors *out);
 
 /* ---- multi-key changes ----
  *
@@ -423,7 +425,7 @@ struct change_set {
     int64_t version;  /* the version to restore, in a rollback of a single key */
     int64_t undoes;   /* id of the batch being undone, or 0 */
     int64_t batch;    /* id of the batch that this set was stored as, or 0 */
-    /* The changes as given in the request, for change_set_plan_listed_changes and drafts. */
+    /* The changes as given in the request, for change_set_plan_from_request_items and drafts. */
     const struct jdoc *list;
     const char *list_at;         /* JSON Pointer to `list` */
     struct span environment;     /* default for changes that name no environment */
@@ -453,7 +455,7 @@ struct outcome {
     enum err err;
     const char *detail; /* an error message; may be NULL */
     int64_t version;    /* for OUTCOME_REFUSED, the current version; negative if not reported */
-    struct config_faults faults;
+    struct config_errors faults;
     /* The change set, for OUTCOME_PLANNED and OUTCOME_INVALID; otherwise may be NULL. */
     const struct change_set *set;
 };
@@ -475,8 +477,8 @@ void change_set_parse_items(struct change_set *c, struct arena *arena);
 #define CHANGE_DEREGISTER "deregister"
 #define CHANGE_MAINTENANCE "maintenance"
 bool change_item_targets_service(const struct jdoc *item);
-enum err change_set_plan_listed_changes(struct change_set *c, const struct kv *kv,
-                                        struct arena *arena) MUST_CHECK;
+enum err change_set_plan_from_request_items(struct change_set *c, const struct kv *kv,
+                                            struct arena *arena) MUST_CHECK;
 enum err change_set_plan_rollback(struct change_set *c, const struct kv *kv,
                                   struct arena *arena) MUST_CHECK;
 /* Looks up the current versions, drops changes that have no effect, and sorts by key. Records an
@@ -490,29 +492,29 @@ void change_set_plan_and_build_txn(struct change_set *c, const struct kv *kv, st
                                    struct outcome *out);
 
 /* Returns the change log of this version, or an empty span if none was given. */
-struct span change_log_for_version(const struct kv *kv, const struct kv_version *v);
+struct span change_log_get_for_key_version(const struct kv *kv, const struct kv_version *v);
 /* Returns the put that records a change log. It belongs in the transaction that changes the key,
  * which must start with "confman/". */
 struct kv_op change_log_build_put_op(struct span key, struct span why, struct arena *arena);
 
-/* One of the two key sets that change_merge_join_key_ranges compares: the keys under some prefixes
- * at one revision.
+/* One of the two key sets that config_walk_two_key_ranges_in_order compares: the keys under some
+ * prefixes at one revision.
  *
- * change_merge_join_key_ranges pairs keys by the part after the prefix, and calls its callback for
- * every key in either set. It returns ERR_HISTORY_WIDE beyond CHANGE_KEYS_SCAN_MAX keys, or an
- * error of kv_page. */
+ * config_walk_two_key_ranges_in_order pairs keys by the part after the prefix, and calls its
+ * callback for every key in either set. It returns ERR_HISTORY_WIDE beyond CHANGE_KEYS_SCAN_MAX
+ * keys, or an error of kv_page. */
 struct change_walk {
     /* If a name exists under several prefixes, the first prefix wins. */
     struct span prefixes[ENVIRONMENT_LEVELS_MAX];
     size_t n;
     int64_t revision; /* 0 for the current revision */
 };
-enum err change_merge_join_key_ranges(const struct kv *kv, const struct change_walk *a,
-                                      const struct change_walk *b, struct arena *arena,
-                                      void (*each)(void *context, struct span rest,
-                                                   const struct kv_version *x,
-                                                   const struct kv_version *y),
-                                      void *context) MUST_CHECK;
+enum err config_walk_two_key_ranges_in_order(const struct kv *kv, const struct change_walk *a,
+                                             const struct change_walk *b, struct arena *arena,
+                                             void (*each)(void *context, struct span rest,
+                                                          const struct kv_version *x,
+                                                          const struct kv_version *y),
+                                             void *context) MUST_CHECK;
 
 /* An import of a file into one environment. The file normally holds names and values, which become
  * configs. A file of the form {"flags": {name: definition}, "$evaluators": {name: rule}} is
@@ -532,18 +534,18 @@ enum err change_set_plan_import(struct change_set *c, const struct kv *kv,
                                 struct arena *arena) MUST_CHECK;
 /* Returns the key prefix that the import writes under. An import in "replace" mode deletes the keys
  * under this prefix that are not in the file. */
-struct span import_key_prefix(const struct change_set *c, struct arena *arena);
+struct span import_get_target_key_prefix(const struct change_set *c, struct arena *arena);
 /* True if an import in the mode "replace" must not delete this name, which is relative to the
  * import's prefix. */
-bool import_is_exempt_from_deletion(const struct import *m, struct span name);
+bool import_replace_mode_must_keep_key(const struct import *m, struct span name);
 /* Converts the file to items sorted by key, without reading the store. */
 void import_convert_to_changes(struct change_set *c, struct arena *arena);
 
 /* ---- batches ----
  *
  * A batch is an import, a rollback or an undo that needs more than one transaction. It is planned
- * and validated as a unit, in small steps so that other requests are not delayed (struct gather).
- * It is then stored, and the leader applies it even if the client disconnects:
+ * and validated as a unit, in small steps so that other requests are not delayed (struct
+ * batch_planner). It is then stored, and the leader applies it even if the client disconnects:
  *
  *   confman/batch/head/<id>         JSON description; the key's author is the requester
  *   confman/batch/open/<id>/<step>  changes still to be written
@@ -602,41 +604,42 @@ struct span batch_state_name(enum batch_state state);
 
 /* Builds the transaction that stores b as the batch's main record. It succeeds only if the stored
  * record is still b->head, or is absent if b->head is NULL. */
-void batch_build_put_header_txn(const struct batch *b, struct arena *arena, struct kv_txn *out);
+void batch_build_txn_to_store_header(const struct batch *b, struct arena *arena,
+                                     struct kv_txn *out);
 /* Builds the transaction that stores the leading items as the batch's next step, and returns how
  * many items it used. The transaction fails if the batch's main record is no longer at
  * `revision`. */
-size_t batch_build_save_step_txn(const struct batch *b, int64_t revision, int64_t step,
-                                 const struct change *items, size_t n, struct arena *arena,
-                                 struct kv_txn *out);
+size_t batch_build_txn_to_store_step(const struct batch *b, int64_t revision, int64_t step,
+                                     const struct change *items, size_t n, struct arena *arena,
+                                     struct kv_txn *out);
 /* Lists up to max pending steps, starting at key `from` (empty for the first). Returns the
  * count. */
 size_t batch_list_pending_steps(const struct kv *kv, int64_t id, struct span from, size_t max,
                                 struct arena *arena, const struct kv_version **out);
 /* Builds the transaction that applies a step. Returns false if the step is malformed or was not
  * stored by the batch's author. */
-bool batch_build_apply_step_txn(const struct batch *b, const struct kv_version *next,
-                                const struct kv *kv, struct arena *arena, struct kv_txn *out);
+bool batch_build_txn_to_apply_step(const struct batch *b, const struct kv_version *next,
+                                   const struct kv *kv, struct arena *arena, struct kv_txn *out);
 /* Builds the transaction that deletes a batch and all its keys. */
 void batch_build_delete_txn(const struct batch *b, struct arena *arena, struct kv_txn *out);
 
 /* An incremental planner for a change set of any size. The change set's arena and callbacks must
  * outlive the planner, and an import's items must already be filled in. Results are copied into the
  * arena and never point into the store. */
-struct gather;
-struct gather *batch_planner_open(struct change_set *c, struct arena *arena);
+struct batch_planner;
+struct batch_planner *batch_planner_open(struct change_set *c, struct arena *arena);
 /* Plans about `budget` more keys and sets *more if work remains. Errors: those of change_set.plan;
  * ERR_CHANGES beyond BATCH_CHANGES_MAX changes; ERR_CONFLICT if a key to undo was changed since and
  * the undo is not forced. The details are in the change set's faults. */
-enum err batch_planner_plan_keys(struct gather *g, const struct kv *kv, size_t budget,
-                                 bool *more) MUST_CHECK;
+enum err batch_planner_plan_next_keys(struct batch_planner *g, const struct kv *kv, size_t budget,
+                                      bool *more) MUST_CHECK;
 /* Sorts the items. This is slow but does not read the store, so it can run on another thread. */
-void batch_planner_sort_changes(struct gather *g);
+void batch_planner_sort_changes(struct batch_planner *g);
 /* Validates `budget` more items, each as if the whole set were applied, and sets *more if items
  * remain. Returns the errors of config_validate_txn and of the permits callback. */
-enum err batch_planner_validate(struct gather *g, const struct kv *kv, size_t budget,
-                                struct config_faults *faults, bool *more) MUST_CHECK;
-void batch_planner_close(struct gather *g);
+enum err batch_planner_validate(struct batch_planner *g, const struct kv *kv, size_t budget,
+                                struct config_errors *faults, bool *more) MUST_CHECK;
+void batch_planner_close(struct batch_planner *g);
 
 /* ---- validating a write ---- */
 
@@ -655,7 +658,7 @@ void batch_planner_close(struct gather *g);
 enum err config_validate_txn(const struct config_callbacks *world,
                              const struct config_write_options *consent, const struct kv *kv,
                              struct kv_txn *txn, struct arena *arena, struct kv_txn *guards,
-                             struct config_faults *faults) MUST_CHECK;
+                             struct config_errors *faults) MUST_CHECK;
 /* Runs config_validate_txn on a request before it is proposed. set is the request's change set, or
  * NULL. For a dry run it also checks permissions and quotas. */
 void config_validate_request(const struct config_callbacks *world,
@@ -668,7 +671,7 @@ void config_validate_request(const struct config_callbacks *world,
  * permission "admin" in every environment where a guard requires approvals or a rollout for the
  * schema's configs. */
 bool guard_forbids_schema_change(const struct config_callbacks *world, const struct kv *kv,
-                                 struct span key, struct arena *arena, struct config_fault *out);
+                                 struct span key, struct arena *arena, struct config_error *out);
 /*
  * Checks one put or delete against guards only, skipping the other checks of config_validate_txn. A
  * put counts as a change to an unknown value. The first entry of `faults` describes the returned
@@ -677,13 +680,14 @@ bool guard_forbids_schema_change(const struct config_callbacks *world, const str
 enum err config_check_guards(const struct config_callbacks *world,
                              const struct config_write_options *consent, const struct kv *kv,
                              struct kv_op op, struct arena *arena,
-                             struct config_faults *faults) MUST_CHECK;
+                             struct config_errors *faults) MUST_CHECK;
 /*
  * Finds a guard that forbids raw (key-value API) writes of the key, directly or through a value
  * that depends on it. Only guards that the caller can see are considered.
  */
-bool guard_find_raw_write_blocker(const struct config_callbacks *world, const struct kv *kv,
-                                  struct span key, struct arena *arena, struct span *name);
+bool guard_find_one_forbidding_raw_kv_write(const struct config_callbacks *world,
+                                            const struct kv *kv, struct span key,
+                                            struct arena *arena, struct span *name);
 
 /* Writes the JSON field "reaches": the environments and guards that the transaction affects. */
 void config_write_txn_impact_json(struct jsonw *w, const struct config_callbacks *world,
@@ -719,8 +723,9 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *worl
  * Returns ERR_PERMISSION_DENIED if a raw (key-value API) write adds a prerequisite or shared rule
  * that the caller is not allowed to read.
  */
-enum err prerequisite_authorize_raw_write(const struct config_callbacks *world, const struct kv *kv,
-                                          const struct request *r, struct alloc *alloc) MUST_CHECK;
+enum err flag_prerequisites_authorize_raw_kv_write(const struct config_callbacks *world,
+                                                   const struct kv *kv, const struct request *r,
+                                                   struct alloc *alloc) MUST_CHECK;
 
 /* ---- drafts ----
  *
@@ -820,7 +825,7 @@ void draft_load_events(const struct kv *kv, struct draft *d, struct arena *arena
 struct span draft_author(const struct kv *kv, const struct kv_version *v);
 /* Writes the field "earlier_authors": the authors of the draft's earlier edits, plus `added` if
  * that is not empty. Writes nothing if there are none. */
-void draft_write_earlier_authors(struct jsonw *w, const struct draft *d, struct span added);
+void draft_write_earlier_authors_json(struct jsonw *w, const struct draft *d, struct span added);
 struct span draft_state_name(enum draft_state s);
 /* Parses the draft's changes into c's items, in their original order. */
 void draft_parse_changes(struct change_set *c, const struct draft *d, struct arena *arena);
@@ -845,8 +850,9 @@ enum wave_approval rollout_get_approval_permission(const struct config_callbacks
                                                    const struct kv *kv, struct span key,
                                                    struct arena *arena);
 /* True if the caller's approval would count for a draft that changes only this key. */
-bool draft_would_approval_count(const struct config_callbacks *world, const struct kv *kv,
-                                struct span key, struct arena *arena);
+bool draft_caller_is_valid_approver_for_key(const struct config_callbacks *world,
+                                            const struct kv *kv, struct span key,
+                                            struct arena *arena);
 /* The number of approvals that guards require for a draft's configs. */
 struct draft_required_approvals {
     int64_t approvals;

@@ -34,7 +34,7 @@ enum err environment_check_deletion(const struct config_callbacks *world, const 
 /* Returns a compare that fails if any key under a prefix is written after the current revision,
  * including a new key. `keys` selects schemas, guards or environment records. RULES_MAX and
  * ENVIRONMENTS_MAX limit the compare's cost. */
-struct kv_compare config_build_unchanged_compare(const struct kv *kv, enum keys_name keys);
+struct kv_compare config_build_prefix_unchanged_compare(const struct kv *kv, enum keys_name keys);
 
 /* Number of compares that are added to a write to detect a concurrent change of schemas or guards.
  * Compares for referenced keys are not included. */
@@ -42,12 +42,12 @@ enum { CONFIG_RULE_COMPARES = 2 };
 
 /* Iterates over the names of the schemas or guards that can apply to a config key: the key itself,
  * then each prefix that ends with a slash, longest first, and finally the empty name.
- * config_rule_walk_next_name returns false at the end. */
+ * config_next_schema_or_guard_name_for_key returns false at the end. */
 struct rule_walk {
-    struct span key, name; /* name is set by config_rule_walk_next_name */
+    struct span key, name; /* name is set by config_next_schema_or_guard_name_for_key */
     bool begun, over;
 };
-bool config_rule_walk_next_name(struct rule_walk *w);
+bool config_next_schema_or_guard_name_for_key(struct rule_walk *w);
 /* Returns the rule with this name, or NULL. kind is KEYS_SCHEMA or KEYS_GUARD. */
 const struct kv_version *config_rule_find(const struct kv *kv, enum keys_name kind,
                                           struct span name, struct arena *arena);
@@ -207,18 +207,20 @@ struct fval flag_parse_prerequisites(struct span definition, struct arena *arena
  * Rules beyond the limit are not checked. If one of them selects a missing variant, the error
  * appears only when the flag is evaluated. */
 enum { VARIANT_WORK_MAX = 16 << 20 };
-struct variant_check *variant_check_open(const struct config_callbacks *world, const struct kv *kv,
-                                         const struct kv_txn *txn, struct arena *arena);
-void variant_check_close(struct variant_check *c);
+struct variant_checker *variant_checker_open(const struct config_callbacks *world,
+                                             const struct kv *kv, const struct kv_txn *txn,
+                                             struct arena *arena);
+void variant_checker_close(struct variant_checker *c);
 /* True if, after this put of a flag or of shared rules, a targeting rule would return a variant
  * that its flag does not define. The error's message is allocated in `arena`. */
-bool variant_check_find_error(struct variant_check *c, const struct kv_put *put,
-                              struct arena *scratch, struct arena *arena, struct config_fault *out);
+bool variant_checker_find_undefined_variant(struct variant_checker *c, const struct kv_put *put,
+                                            struct arena *scratch, struct arena *arena,
+                                            struct config_error *out);
 
 /* ---- referrers.c ---- */
 
 /* State of the search for references that a transaction would leave dangling. */
-struct dangling {
+struct dangling_refs_search {
     const struct config_callbacks *world;
     const struct kv *kv;
     const struct kv_txn *txn;
@@ -236,18 +238,18 @@ struct dangling {
     size_t n_told;
 };
 /* Reports the keys whose references would dangle if this target were deleted. */
-void dangling_find_references(struct dangling *m, enum link_kind kind, struct span environment,
-                              struct span name);
+void dangling_find_references(struct dangling_refs_search *m, enum link_kind kind,
+                              struct span environment, struct span name);
 /* Reports the flags that still use a shared targeting rule that a write removes. before and after
  * are the JSON of the environment's shared rules. Returns false if the removed rules are too many
  * to check in all environments. */
-bool dangling_check_removed_rules(struct dangling *m, struct span environment, struct span before,
-                                  struct span after);
+bool dangling_check_removed_rules(struct dangling_refs_search *m, struct span environment,
+                                  struct span before, struct span after);
 /* Fills in the error for a dangling reference. It names the referring key only if the caller is
  * allowed to read that key. */
 void dangling_build_error(const struct config_callbacks *world, enum link_kind kind,
                           struct span key, struct span environment, struct span name,
-                          struct arena *arena, struct config_fault *out);
+                          struct arena *arena, struct config_error *out);
 
 /* ---- change.c ---- */
 
@@ -257,8 +259,8 @@ void change_set_sort_by_key(struct change_set *c,
 /* True if this write ends the key's active rollout, because it switches a flag off or has now=true.
  * Such a write matters even if it equals the stored value, since some clients have the rollout's
  * value. */
-bool change_ends_rollout(const struct change_set *c, struct span key, struct span value,
-                         struct arena *arena);
+bool change_would_end_active_rollout(const struct change_set *c, struct span key, struct span value,
+                                     struct arena *arena);
 /* Returns the keys of the flags that scheduled drafts will delete or leave switched on. Defined in
  * draft.c. */
 struct change_set *draft_find_scheduled_flags(const struct kv *kv, struct arena *arena);
@@ -267,7 +269,7 @@ void change_set_drop_noops_for_publish(struct change_set *c, const struct kv *kv
                                        struct arena *arena);
 /* Builds the transaction, unless the set has errors, is empty or is too large.
  * Call change_set_drop_noops first. */
-void change_build_txn(struct change_set *c, struct arena *arena, struct outcome *out);
+void change_set_build_txn(struct change_set *c, struct arena *arena, struct outcome *out);
 /* Appends the operation for one change to ops, and another for the change log if there is one.
  * Returns the number of operations. */
 size_t change_append_kv_ops(const struct change_set *c, const struct change *x, struct arena *arena,
@@ -291,8 +293,8 @@ void draft_mark_rollout_ended(struct change_set *c, const struct kv *kv, int64_t
 bool draft_may_approve_key(const struct config_callbacks *world, struct span key);
 
 /* Checks that as_user (empty for the caller) can read every key that the change set changes. */
-enum err draft_authorize_read(const struct change_set *c, struct span as_user,
-                              struct arena *arena) MUST_CHECK;
+enum err draft_authorize_read_of_all_keys(const struct change_set *c, struct span as_user,
+                                          struct arena *arena) MUST_CHECK;
 /* Checks that, for every key, the caller can both put and delete it or has the "publish"
  * permission. */
 enum err draft_authorize_publish(const struct change_set *c) MUST_CHECK;
@@ -302,7 +304,8 @@ enum err draft_authorize_publish(const struct change_set *c) MUST_CHECK;
 enum err draft_authorize_propose(const struct change_set *c, struct span as_user) MUST_CHECK;
 /* Checks that as_user (empty for the caller) may review the changes. For every key, that needs
  * either the "approve" permission, or both put and delete. */
-enum err draft_authorize_review(const struct change_set *c, struct span as_user) MUST_CHECK;
+enum err draft_authorize_review_of_all_keys(const struct change_set *c,
+                                            struct span as_user) MUST_CHECK;
 /* Checks that the caller may review the draft. The caller qualifies with review permission on all
  * keys that the draft changes. It also qualifies with read permission on those keys, plus review
  * permission on the guarded values that they affect. */
@@ -348,17 +351,17 @@ struct review;
 struct review *config_validator_open(const struct config_callbacks *world,
                                      const struct config_write_options *options,
                                      const struct kv_txn *all, struct arena *arena,
-                                     struct config_faults *faults);
+                                     struct config_errors *faults);
 /* Validates `budget` more changes and sets *more if any remain. Each call has the same limits as a
  * single request. */
-enum err config_validator_check_next(struct review *r, const struct kv *kv, size_t budget,
-                                     bool *more) MUST_CHECK;
+enum err config_validator_check_next_changes(struct review *r, const struct kv *kv, size_t budget,
+                                             bool *more) MUST_CHECK;
 void config_validator_close(struct review *r);
 
 /* mesh.c: validates a service mesh config; other configs always pass. Errors: ERR_SCHEMA_VIOLATED,
  * ERR_ROUTE_NOWHERE. */
 enum err config_validate_mesh(const struct resolving *scope, bool forced, struct span key,
-                              struct span value, struct config_faults *faults, struct arena *arena);
+                              struct span value, struct config_errors *faults, struct arena *arena);
 
 /* Returns the next string value in the JSON text, with its quotes, and moves *at past it. Field
  * names are skipped. Returns an empty span if there is none. */

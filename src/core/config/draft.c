@@ -123,7 +123,7 @@ void draft_load_events(const struct kv *kv, struct draft *d, struct arena *arena
 struct draft_required_approvals draft_required_approvals(const struct change_set *c,
                                                          const struct kv *kv, struct arena *arena)
 {
-    struct guard_demands all = guard_find_demands(c, kv, GUARD_APPROVALS, arena);
+    struct guard_requirements all = guard_find_demands(c, kv, GUARD_APPROVALS, arena);
     return (struct draft_required_approvals){ all.approvals, all.author_too, all.over };
 }
 
@@ -282,7 +282,7 @@ static void put_record(struct change_set *c, int64_t id, const struct draft *old
     jsonw_put_text(&w, "change_log", c->log);
     jsonw_put_text(&w, "environment", c->environment);
     if (old)
-        draft_write_earlier_authors(&w, old, draft_author(kv, old->record));
+        draft_write_earlier_authors_json(&w, old, draft_author(kv, old->record));
     jsonw_name(&w, "changes");
     config_write_json(&w, c->list);
     jsonw_put_array(&w, "marks");
@@ -343,8 +343,8 @@ static void require_reviewer(struct change_set *c, const struct kv *kv, struct a
         add_error_if_failed(c, e);
         return;
     }
-    struct guard_demands demands = guard_find_demands(c, kv, GUARD_APPROVALS, arena);
-    const char *why = draft_admin_permission_error(c, &demands.keys, "reviewing", arena);
+    struct guard_requirements demands = guard_find_demands(c, kv, GUARD_APPROVALS, arena);
+    const char *why = draft_explain_missing_admin_permission(c, &demands.keys, "reviewing", arena);
     if (!why)
         why = "permission denied: a reviewer needs read on all keys of the draft, approve on "
               "the values that it changes under a guard with \"approvals\", and approve on "
@@ -356,7 +356,8 @@ static void require_reviewer(struct change_set *c, const struct kv *kv, struct a
 static void require_publisher(struct change_set *c, struct arena *arena)
 {
     enum err e = draft_authorize_publish(c);
-    const char *why = e == ERR_OK ? NULL : draft_admin_permission_error(c, c, "publishing", arena);
+    const char *why =
+        e == ERR_OK ? NULL : draft_explain_missing_admin_permission(c, c, "publishing", arena);
     if (why)
         add_error(c, e, why);
     else
@@ -383,7 +384,7 @@ static bool validate_proposal(const struct change_set *c, const struct kv *kv, s
     struct config_write_options consent = *c->consent;
     struct kv_txn guards;
     consent.as_draft = true;
-    change_build_txn(tried, arena, out);
+    change_set_build_txn(tried, arena, out);
     if (out->kind == OUTCOME_PLANNED && !tried->n)
         outcome_set_error(out, ERR_BAD_REQUEST, "it would change nothing");
     if (out->kind != OUTCOME_WRITES)
@@ -481,7 +482,7 @@ static void propose(struct change_set *c, const struct draft *old, const struct 
         c->draft->id = id;
         c->n = 0;
     }
-    change_build_txn(c, arena, out);
+    change_set_build_txn(c, arena, out);
 }
 
 static void add_approvals_error(struct change_set *c, const struct draft *d, size_t given,
@@ -548,7 +549,7 @@ static void check_approvals(struct change_set *c, struct draft *d, const struct 
     else if ((int64_t)given < g.approvals)
         add_approvals_error(c, d, given, &g, arena);
     else if (g.approvals && !g.author_too &&
-             (draft_authorize_read(c, author, arena) != ERR_OK ||
+             (draft_authorize_read_of_all_keys(c, author, arena) != ERR_OK ||
               draft_authorize_propose(c, author) != ERR_OK))
         add_error(c, ERR_DRAFT_STATE,
                   "who wrote it may not propose it (any more): propose it anew");
@@ -625,7 +626,7 @@ static void check_schedulable(struct change_set *c, const struct kv *kv, struct 
     struct config_write_options consent = { .forced = true, .approvals = c->consent->approvals };
     struct outcome out;
     world.rollouts = NULL;
-    change_build_txn(tried, arena, &out);
+    change_set_build_txn(tried, arena, &out);
     if (out.kind != OUTCOME_WRITES)
         return;
     enum err e = config_validate_txn(&world, &consent, kv, &tried->txn, arena, NULL, &out.faults);
@@ -678,7 +679,7 @@ static void review(struct change_set *c, struct draft *d, const struct kv *kv, b
         require_reviewer(c, kv, arena);
     struct span dependencies = SPAN_NONE;
     if (good && !c->n_faults && c->world->approval_digests) {
-        dependencies = draft_dependencies_digest(c, kv, arena);
+        dependencies = draft_hash_new_dependency_values(c, kv, arena);
         if (!dependencies.len)
             add_error(c, ERR_REFERENCE_LIMIT, IMPACT_OVER_MESSAGE);
     }
@@ -693,7 +694,7 @@ static void review(struct change_set *c, struct draft *d, const struct kv *kv, b
 static void comment(struct change_set *c, struct draft *d, const struct kv *kv, struct arena *arena)
 {
     draft_parse_changes(c, d, arena);
-    enum err e = draft_authorize_read(c, SPAN_NONE, arena);
+    enum err e = draft_authorize_read_of_all_keys(c, SPAN_NONE, arena);
     if (e == ERR_OK && draft_authorize_propose(c, SPAN_NONE) != ERR_OK)
         require_reviewer(c, kv, arena);
     add_error_if_failed(c, e);
@@ -826,7 +827,7 @@ static void change_draft(struct change_set *c, struct draft *d, const struct kv 
     }
     if (events >= DRAFT_EVENTS_MAX)
         add_error(c, ERR_DRAFT_STATE, "it has 200 comments and reviews, which is all it can have");
-    change_build_txn(c, arena, out);
+    change_set_build_txn(c, arena, out);
 }
 
 static void refuse_rolling(const struct change_set *c, const struct draft *d, struct arena *arena,
@@ -848,7 +849,7 @@ static void edit_in_place(struct change_set *c, const struct draft *d, const str
     c->environment = d->environment;
     change_set_parse_items(c, arena);
     if (e == ERR_OK && !c->n_faults)
-        e = draft_authorize_read(c, SPAN_NONE, arena);
+        e = draft_authorize_read_of_all_keys(c, SPAN_NONE, arena);
     if (e == ERR_OK)
         propose(c, d, kv, arena, out);
     else
@@ -968,7 +969,7 @@ const char *draft_build_publish_due_txn(struct change_set *c, const struct kv *k
     publish(c, &d, kv, arena);
     if (c->n_faults)
         return c->faults[0].detail;
-    change_build_txn(c, arena, &out);
+    change_set_build_txn(c, arena, &out);
     return out.kind == OUTCOME_WRITES ? NULL : "it cannot be written as one transaction";
 }
 
@@ -985,6 +986,6 @@ void draft_build_due_failure_txn(struct change_set *c, const struct kv *kv,
     } else {
         add_delete(c, kv_key(due));
     }
-    change_build_txn(c, arena, &out);
+    change_set_build_txn(c, arena, &out);
     CHECK(out.kind == OUTCOME_WRITES);
 }

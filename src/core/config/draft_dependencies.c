@@ -270,8 +270,8 @@ static struct change_set effective_changes(const struct change_set *c, const str
     return changed;
 }
 
-struct span draft_dependencies_digest(const struct change_set *c, const struct kv *kv,
-                                      struct arena *arena)
+struct span draft_hash_new_dependency_values(const struct change_set *c, const struct kv *kv,
+                                             struct arena *arena)
 {
     struct arena kept;
     struct closure sides[2];
@@ -484,7 +484,7 @@ bool draft_mark_outdated_approvals(const struct change_set *c, const struct kv *
         if (!v->dependencies.len || v->edit != kv_version(d->record) || d->state == DRAFT_PUBLISHED)
             continue;
         if (!computed)
-            digest = draft_dependencies_digest(c, kv, arena);
+            digest = draft_hash_new_dependency_values(c, kv, arena);
         if (!computed && config_rule_count(kv, KEYS_GUARD, arena))
             guarded = find_reached(c, kv, true, arena);
         if (!computed && guarded.n_values)
@@ -667,7 +667,7 @@ void impact_for_each_rollout_dependent(struct impact *write, staged_reader_callb
     map_close(&s.rules);
 }
 
-bool impact_is_referenced_by_rollouts(struct impact *write)
+bool impact_may_affect_rollout_values(struct impact *write)
 {
     struct staged_search s = { .write = write };
     struct arena arena;

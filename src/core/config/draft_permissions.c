@@ -12,7 +12,8 @@ static enum err permits(const struct config_callbacks *w, struct span as, struct
     return as.len ? w->permits_user(w->context, as, r) : w->permits(w->context, r);
 }
 
-enum err draft_authorize_read(const struct change_set *c, struct span as, struct arena *arena)
+enum err draft_authorize_read_of_all_keys(const struct change_set *c, struct span as,
+                                          struct arena *arena)
 {
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, c->n + 1);
     for (size_t i = 0; i < c->n; i++)
@@ -37,7 +38,7 @@ static bool has_permission(const struct change_set *c, struct span as, struct sp
                            enum keys_name right)
 {
     struct keys_buffer from, to;
-    return keys_range_for_special_permission(right, key, SPAN_NONE, UINT32_MAX, &from, &to) &&
+    return keys_map_permission_to_reserved_range(right, key, SPAN_NONE, UINT32_MAX, &from, &to) &&
            may_put(c, as, from.key);
 }
 
@@ -56,7 +57,7 @@ static enum err authorize_all_keys(const struct change_set *c, struct span as, e
     return may ? ERR_OK : ERR_PERMISSION_DENIED;
 }
 
-enum err draft_authorize_review(const struct change_set *c, struct span as)
+enum err draft_authorize_review_of_all_keys(const struct change_set *c, struct span as)
 {
     return authorize_all_keys(c, as, KEYS_APPROVE);
 }
@@ -64,11 +65,11 @@ enum err draft_authorize_review(const struct change_set *c, struct span as)
 enum err draft_authorize_reviewer(const struct change_set *c, const struct kv *kv,
                                   struct arena *arena)
 {
-    if (draft_authorize_review(c, SPAN_NONE) == ERR_OK)
+    if (draft_authorize_review_of_all_keys(c, SPAN_NONE) == ERR_OK)
         return ERR_OK;
-    struct guard_demands demands = guard_find_demands(c, kv, GUARD_APPROVALS, arena);
-    enum err e = draft_authorize_review(&demands.keys, SPAN_NONE);
-    return e == ERR_OK ? draft_authorize_read(c, SPAN_NONE, arena) : e;
+    struct guard_requirements demands = guard_find_demands(c, kv, GUARD_APPROVALS, arena);
+    enum err e = draft_authorize_review_of_all_keys(&demands.keys, SPAN_NONE);
+    return e == ERR_OK ? draft_authorize_read_of_all_keys(c, SPAN_NONE, arena) : e;
 }
 
 enum err draft_authorize_publish(const struct change_set *c)
@@ -76,10 +77,11 @@ enum err draft_authorize_publish(const struct change_set *c)
     return authorize_all_keys(c, SPAN_NONE, KEYS_PUBLISH);
 }
 
-const char *draft_admin_permission_error(const struct change_set *c, const struct change_set *keys,
-                                         const char *action, struct arena *arena)
+const char *draft_explain_missing_admin_permission(const struct change_set *c,
+                                                   const struct change_set *keys,
+                                                   const char *action, struct arena *arena)
 {
-    if (draft_authorize_read(c, SPAN_NONE, arena) != ERR_OK)
+    if (draft_authorize_read_of_all_keys(c, SPAN_NONE, arena) != ERR_OK)
         return NULL;
     for (size_t i = 0; i < keys->n; i++) {
         struct span key = keys->items[i].key;
@@ -125,7 +127,7 @@ enum err draft_authorize_view(const struct change_set *c, const struct draft *d,
                               struct arena *arena)
 {
     struct change_set items = items_of(c, d, arena);
-    return draft_authorize_read(&items, SPAN_NONE, arena);
+    return draft_authorize_read_of_all_keys(&items, SPAN_NONE, arena);
 }
 
 enum err draft_not_found_error(const struct change_set *c, struct arena *arena)
@@ -148,13 +150,13 @@ enum err draft_authorize_edit(const struct change_set *c, const struct kv *kv,
         return draft_authorize_propose(&items, SPAN_NONE);
     if (c->draft->verb == DRAFT_CANCEL)
         return draft_authorize_reviewer(&items, kv, arena);
-    e = draft_authorize_review(&items, SPAN_NONE);
+    e = draft_authorize_review_of_all_keys(&items, SPAN_NONE);
     if (e != ERR_OK)
         return e;
     /* Editing or deleting a draft discards its reviews, so the user must have permission to approve
      * it. */
-    struct guard_demands demands = guard_find_demands(&items, kv, GUARD_APPROVALS, arena);
-    return draft_authorize_review(&demands.keys, SPAN_NONE);
+    struct guard_requirements demands = guard_find_demands(&items, kv, GUARD_APPROVALS, arena);
+    return draft_authorize_review_of_all_keys(&demands.keys, SPAN_NONE);
 }
 
 /* True if the approval is for the draft's current edit, the only one for which it can count.
@@ -165,7 +167,7 @@ static bool is_for_current_edit(const struct draft_event *v, const struct draft 
     return v->edit == kv_version(d->record) && draft_key_is_newer(v->stands, d->record);
 }
 
-void draft_write_earlier_authors(struct jsonw *w, const struct draft *d, struct span added)
+void draft_write_earlier_authors_json(struct jsonw *w, const struct draft *d, struct span added)
 {
     const struct jdoc *list = d->earlier_authors;
     uint32_t n = jdoc_is(list, JDOC_ARRAY) ? list->n : 0;
@@ -192,7 +194,7 @@ size_t draft_collect_approvals(const struct change_set *c, const struct kv *kv,
                                const struct draft *d, bool author_too,
                                const struct draft_event **given, struct arena *arena)
 {
-    struct guard_demands demands = guard_find_demands(c, kv, GUARD_APPROVALS, arena);
+    struct guard_requirements demands = guard_find_demands(c, kv, GUARD_APPROVALS, arena);
     size_t n = 0;
     if (!demands.over)
         (void)draft_mark_outdated_approvals(c, kv, d, arena);
@@ -202,7 +204,7 @@ size_t draft_collect_approvals(const struct change_set *c, const struct kv *kv,
                       (author_too || !is_author(kv, d, v->by));
         for (size_t k = 0; k < n && counts; k++)
             counts = !span_equal(given[k]->by, v->by);
-        if (counts && draft_authorize_review(&demands.keys, v->by) == ERR_OK)
+        if (counts && draft_authorize_review_of_all_keys(&demands.keys, v->by) == ERR_OK)
             given[n++] = v;
     }
     return n;

@@ -131,8 +131,9 @@ size_t environment_ancestry_after_txn(const struct kv *kv, const struct kv_txn *
     return n;
 }
 
-bool environment_ancestry_is_uncompacted(const struct kv *kv, int64_t revision, struct arena *arena,
-                                         const struct span *chain, size_t n)
+bool environment_ancestry_readable_at_revision(const struct kv *kv, int64_t revision,
+                                               struct arena *arena, const struct span *chain,
+                                               size_t n)
 {
     const struct kv_version *v;
     bool known = true;
@@ -299,7 +300,7 @@ static struct kv_txn record_txn(const struct kv *kv, struct kv_op *ops, size_t n
                                 struct arena *arena)
 {
     struct kv_compare *unchanged = ARENA_NEW(arena, struct kv_compare);
-    *unchanged = config_build_unchanged_compare(kv, KEYS_ENV);
+    *unchanged = config_build_prefix_unchanged_compare(kv, KEYS_ENV);
     return (
         struct kv_txn){ .compares = unchanged, .success = ops, .n_compares = 1, .n_success = n };
 }

@@ -8,7 +8,7 @@ enum err draft_authorize_key(const struct config_callbacks *world, const struct 
 {
     struct change_set c = { .world = world };
     *change_set_add_item(&c, arena) = (struct change){ .key = key };
-    enum err e = draft_authorize_read(&c, SPAN_NONE, arena);
+    enum err e = draft_authorize_read_of_all_keys(&c, SPAN_NONE, arena);
     if (e != ERR_OK)
         return e;
     if (verb == DRAFT_APPROVE &&
@@ -21,13 +21,14 @@ enum err draft_authorize_key(const struct config_callbacks *world, const struct 
                                  : draft_authorize_publish(&c);
 }
 
-bool draft_would_approval_count(const struct config_callbacks *world, const struct kv *kv,
-                                struct span key, struct arena *arena)
+bool draft_caller_is_valid_approver_for_key(const struct config_callbacks *world,
+                                            const struct kv *kv, struct span key,
+                                            struct arena *arena)
 {
     struct change_set c = { .world = world };
     *change_set_add_item(&c, arena) = (struct change){ .key = key };
-    struct guard_demands demands = guard_find_demands(&c, kv, GUARD_APPROVALS, arena);
-    return !demands.over && draft_authorize_review(&demands.keys, SPAN_NONE) == ERR_OK;
+    struct guard_requirements demands = guard_find_demands(&c, kv, GUARD_APPROVALS, arena);
+    return !demands.over && draft_authorize_review_of_all_keys(&demands.keys, SPAN_NONE) == ERR_OK;
 }
 
 enum wave_approval rollout_get_approval_permission(const struct config_callbacks *world,
@@ -36,16 +37,18 @@ enum wave_approval rollout_get_approval_permission(const struct config_callbacks
 {
     struct change_set c = { .world = world };
     *change_set_add_item(&c, arena) = (struct change){ .key = key };
-    struct guard_demands demands = guard_find_demands(&c, kv, GUARD_APPROVALS_OR_ROLLOUT, arena);
+    struct guard_requirements demands =
+        guard_find_demands(&c, kv, GUARD_APPROVALS_OR_ROLLOUT, arena);
     if (!demands.guarded)
         return WAVES_UNGUARDED;
-    return !demands.over && draft_authorize_review(&demands.keys, SPAN_NONE) == ERR_OK
+    return !demands.over && draft_authorize_review_of_all_keys(&demands.keys, SPAN_NONE) == ERR_OK
                ? WAVES_ALLOWED
                : WAVES_REFUSED;
 }
 
-bool guard_find_raw_write_blocker(const struct config_callbacks *world, const struct kv *kv,
-                                  struct span key, struct arena *arena, struct span *name)
+bool guard_find_one_forbidding_raw_kv_write(const struct config_callbacks *world,
+                                            const struct kv *kv, struct span key,
+                                            struct arena *arena, struct span *name)
 {
     struct kv_op put = { .type = KV_OP_PUT, .put = { .key = key } };
     struct kv_txn txn = { .success = &put, .n_success = 1 };

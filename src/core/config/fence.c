@@ -97,13 +97,13 @@ size_t impact_build_conflict_compares(const struct impact *m, struct kv_txn *txn
     return add_compares(m, out, room, arena);
 }
 
-void impact_build_raw_conflict_compares(const struct impact *m, struct span deleted,
-                                        struct span deleted_end, struct request_fence *out,
-                                        struct arena *arena)
+void impact_build_raw_write_conflict_compares(const struct impact *m, struct span deleted,
+                                              struct span deleted_end, struct request_fence *out,
+                                              struct arena *arena)
 {
     struct kv_compare *all = ARENA_ARRAY(arena, struct kv_compare, KV_OPS_MAX);
     size_t n = 0;
-    all[n++] = config_build_unchanged_compare(m->kv, KEYS_GUARD);
+    all[n++] = config_build_prefix_unchanged_compare(m->kv, KEYS_GUARD);
     if (deleted.len)
         all[n++] = fence_build_range_unchanged_compare(m->kv, deleted, deleted_end);
     n += add_compares(m, all + n, KV_OPS_MAX - n, arena);

@@ -6,7 +6,7 @@
 
 enum { PAGE_KEYS = 500, MESSAGE_MAX = 500 };
 
-struct gather {
+struct batch_planner {
     struct change_set *c;
     struct arena *arena, scratch;
     size_t at;        /* index of the next import item or rollback scope */
@@ -24,9 +24,9 @@ struct gather {
     enum err err;
 };
 
-struct gather *batch_planner_open(struct change_set *c, struct arena *arena)
+struct batch_planner *batch_planner_open(struct change_set *c, struct arena *arena)
 {
-    struct gather *g = ARENA_NEW(arena, struct gather);
+    struct batch_planner *g = ARENA_NEW(arena, struct batch_planner);
     g->c = c;
     g->arena = arena;
     g->n_given = c->n;
@@ -36,7 +36,7 @@ struct gather *batch_planner_open(struct change_set *c, struct arena *arena)
     return g;
 }
 
-void batch_planner_close(struct gather *g)
+void batch_planner_close(struct batch_planner *g)
 {
     if (g->review)
         config_validator_close(g->review);
@@ -44,14 +44,15 @@ void batch_planner_close(struct gather *g)
     buf_close(&g->place);
 }
 
-static void set_cursor(struct gather *g, struct span key)
+static void set_cursor(struct batch_planner *g, struct span key)
 {
     buf_reset(&g->place);
     buf_span(&g->place, key);
     g->from = buf_all(&g->place);
 }
 
-static void add_change(struct gather *g, struct span key, const struct kv_version *was, bool there)
+static void add_change(struct batch_planner *g, struct span key, const struct kv_version *was,
+                       bool there)
 {
     struct change *x = change_set_add_item(g->c, g->arena);
     x->key = arena_copy(g->arena, key);
@@ -71,7 +72,7 @@ static bool equal(const struct kv_version *a, const struct kv_version *b)
 
 /* ---- imports ---- */
 
-static bool compare_file_step(struct gather *g, size_t budget)
+static bool compare_file_step(struct batch_planner *g, size_t budget)
 {
     struct change_set *c = g->c;
     for (; g->at < g->n_given && budget; g->at++, budget--) {
@@ -80,7 +81,7 @@ static bool compare_file_step(struct gather *g, size_t budget)
         const struct kv_version *now = kv_get(g->kv, x->key, 0);
         x->there = now != NULL;
         x->same = now && now->type == x->type && span_equal(kv_value(now), x->value);
-        if (x->same && change_ends_rollout(c, x->key, x->value, &g->scratch)) {
+        if (x->same && change_would_end_active_rollout(c, x->key, x->value, &g->scratch)) {
             x->same = false;
             /* Copy the value, because it may point into the scratch arena. */
             x->value = arena_copy(g->arena, x->value);
@@ -94,7 +95,7 @@ static bool compare_file_step(struct gather *g, size_t budget)
 }
 
 /* Returns the index of the first item of the file whose key is not less than `key`. */
-static size_t find_file_item(const struct gather *g, struct span key)
+static size_t find_file_item(const struct batch_planner *g, struct span key)
 {
     size_t low = 0, high = g->n_given;
     while (low < high) {
@@ -107,9 +108,9 @@ static size_t find_file_item(const struct gather *g, struct span key)
     return low;
 }
 
-static bool remove_missing_step(struct gather *g)
+static bool remove_missing_step(struct batch_planner *g)
 {
-    struct span all = import_key_prefix(g->c, &g->scratch);
+    struct span all = import_get_target_key_prefix(g->c, &g->scratch);
     struct kv_page page;
     g->err = kv_page(g->kv, g->from.len ? g->from : all, kv_prefix_end(all, &g->scratch),
                      kv_revision(g->kv), PAGE_KEYS, &g->scratch, &page);
@@ -121,14 +122,14 @@ static bool remove_missing_step(struct gather *g)
         while (at < g->n_given && span_compare(g->c->items[at].key, key) < 0)
             at++;
         bool missing = at == g->n_given || !span_equal(g->c->items[at].key, key);
-        if (missing && !import_is_exempt_from_deletion(g->c->import, span_from(key, all.len)))
+        if (missing && !import_replace_mode_must_keep_key(g->c->import, span_from(key, all.len)))
             add_change(g, key, NULL, true);
     }
     set_cursor(g, page.next);
     return !page.over;
 }
 
-static bool import_step(struct gather *g, size_t budget)
+static bool import_step(struct batch_planner *g, size_t budget)
 {
     if (!g->walks && compare_file_step(g, budget))
         return true;
@@ -139,8 +140,8 @@ static bool import_step(struct gather *g, size_t budget)
 
 /* ---- rollback to a revision ---- */
 
-static void diff_pages(struct gather *g, const struct kv_page *then, const struct kv_page *now,
-                       struct span until)
+static void diff_pages(struct batch_planner *g, const struct kv_page *then,
+                       const struct kv_page *now, struct span until)
 {
     for (size_t i = 0, k = 0; i < then->n || k < now->n;) {
         const struct kv_version *x = i < then->n ? then->items[i] : NULL;
@@ -150,7 +151,7 @@ static void diff_pages(struct gather *g, const struct kv_page *then, const struc
         if (span_compare(key, until) >= 0)
             break;
         if (!equal(order <= 0 ? x : NULL, order >= 0 ? y : NULL) ||
-            change_ends_rollout(g->c, key, kv_value(x), &g->scratch))
+            change_would_end_active_rollout(g->c, key, kv_value(x), &g->scratch))
             add_change(g, key, order <= 0 ? x : NULL, order >= 0);
         i += order <= 0;
         k += order >= 0;
@@ -159,7 +160,7 @@ static void diff_pages(struct gather *g, const struct kv_page *then, const struc
 
 /* Plans the next part of a rollback. Reads one page of keys at the target revision and one page of
  * current keys, and compares them within the key range that both pages cover. */
-static bool rollback_step(struct gather *g)
+static bool rollback_step(struct batch_planner *g)
 {
     struct change_set *c = g->c;
     struct span scope = c->scopes[g->at], end = kv_prefix_end(scope, &g->scratch);
@@ -185,7 +186,7 @@ static bool rollback_step(struct gather *g)
 
 /* ---- undoing a batch ---- */
 
-static void add_conflict_error(struct gather *g, struct span key)
+static void add_conflict_error(struct batch_planner *g, struct span key)
 {
     struct span environment = SPAN_NONE, name;
     enum link_kind kind = LINK_CONFIG;
@@ -214,7 +215,7 @@ static bool is_in_environment(struct span key, struct span environment)
 
 static void undo_key(void *context, struct span key, bool deleted)
 {
-    struct gather *g = context;
+    struct batch_planner *g = context;
     const struct kv_version *was, *now = kv_get(g->kv, key, 0);
     enum err e = kv_get_from_retained_history(g->kv, key, g->undone_revision - 1, &was);
     if (e != ERR_OK)
@@ -262,7 +263,7 @@ static bool step_was_copied(const struct kv *kv, const struct kv_version *done)
     return done->stamped && batch_for_each_written_key(done, check_step_key, &s) && s.unchanged;
 }
 
-static bool may_undo(struct gather *g)
+static bool may_undo(struct batch_planner *g)
 {
     struct batch b;
     if (g->from.len)
@@ -274,7 +275,7 @@ static bool may_undo(struct gather *g)
     return g->err == ERR_OK && !g->c->n_faults;
 }
 
-static bool undo_step(struct gather *g)
+static bool undo_step(struct batch_planner *g)
 {
     struct kv_range all = batch_key_range(BATCH_DONE_KEYS, g->c->undoes, &g->scratch);
     struct kv_page page;
@@ -301,7 +302,8 @@ static bool undo_step(struct gather *g)
 
 /* ---- running the steps ---- */
 
-enum err batch_planner_plan_keys(struct gather *g, const struct kv *kv, size_t budget, bool *more)
+enum err batch_planner_plan_next_keys(struct batch_planner *g, const struct kv *kv, size_t budget,
+                                      bool *more)
 {
     const struct change_set *c = g->c;
     g->kv = kv;
@@ -314,7 +316,7 @@ enum err batch_planner_plan_keys(struct gather *g, const struct kv *kv, size_t b
     return g->err == ERR_OK && many ? ERR_CHANGES : g->err;
 }
 
-void batch_planner_sort_changes(struct gather *g)
+void batch_planner_sort_changes(struct batch_planner *g)
 {
     struct change_set *c = g->c;
     /* Build the operations with an empty change set, so that no puts of change log messages are
@@ -337,7 +339,7 @@ void batch_planner_sort_changes(struct gather *g)
  * unauthorized caller learns nothing about schemas. A flag import also needs read permission,
  * because its response reveals the old flags. The request parser does not check that permission, so
  * it is checked here. */
-static enum err authorize_step(const struct gather *g, size_t budget)
+static enum err authorize_step(const struct batch_planner *g, size_t budget)
 {
     const struct config_callbacks *world = g->c->world;
     size_t left = g->all.n_success - g->at, n = left < budget ? left : budget;
@@ -355,8 +357,8 @@ static enum err authorize_step(const struct gather *g, size_t budget)
     return e;
 }
 
-enum err batch_planner_validate(struct gather *g, const struct kv *kv, size_t budget,
-                                struct config_faults *faults, bool *more)
+enum err batch_planner_validate(struct batch_planner *g, const struct kv *kv, size_t budget,
+                                struct config_errors *faults, bool *more)
 {
     enum err e = authorize_step(g, budget);
     *more = false;
@@ -365,5 +367,5 @@ enum err batch_planner_validate(struct gather *g, const struct kv *kv, size_t bu
     if (!g->review)
         g->review = config_validator_open(g->c->world, g->c->consent, &g->all, g->arena, faults);
     g->at += budget;
-    return config_validator_check_next(g->review, kv, budget, more);
+    return config_validator_check_next_changes(g->review, kv, budget, more);
 }

@@ -417,7 +417,8 @@ const struct span *guard_list_allowing_raw(const struct kv *kv, struct arena *ar
 /* ---- approvals ---- */
 
 /* Adds the demands of one value's guards. Returns true if there are any. */
-static bool add_demands(struct guard_demands *all, struct guard_walk *w, enum guard_demand demand)
+static bool add_demands(struct guard_requirements *all, struct guard_walk *w,
+                        enum guard_requirement_kind demand)
 {
     bool any = false;
     while (guard_walk_next(w)) {
@@ -432,10 +433,11 @@ static bool add_demands(struct guard_demands *all, struct guard_walk *w, enum gu
     return any;
 }
 
-struct guard_demands guard_find_demands(const struct change_set *c, const struct kv *kv,
-                                        enum guard_demand demand, struct arena *arena)
+struct guard_requirements guard_find_demands(const struct change_set *c, const struct kv *kv,
+                                             enum guard_requirement_kind demand,
+                                             struct arena *arena)
 {
-    struct guard_demands all = { .keys = { .world = c->world } };
+    struct guard_requirements all = { .keys = { .world = c->world } };
     struct arena kept, scratch;
     bool *replaced = ARENA_ARRAY(arena, bool, c->n + 1);
     arena_open(&kept, arena->alloc);
@@ -513,7 +515,7 @@ static bool changes_reviewed_value(struct impact *m, const struct impact_environ
 }
 
 bool guard_forbids_new_ancestors(struct impact *m, struct arena *scratch, struct arena *arena,
-                                 struct config_fault *out)
+                                 struct config_error *out)
 {
     if (!m->scanned || !m->world->permits)
         return false;
@@ -526,7 +528,7 @@ bool guard_forbids_new_ancestors(struct impact *m, struct arena *scratch, struct
         arena_reset(scratch);
         if (!forbids || m->over)
             continue;
-        *out = (struct config_fault){ .message = arena_format_span(
+        *out = (struct config_error){ .message = arena_format_span(
                                           arena,
                                           "it changes the ancestors of the guarded environment "
                                           "%.*s, which needs the verb admin there",
@@ -565,7 +567,7 @@ static struct span find_foreign_environment(const struct config_callbacks *world
 }
 
 bool guard_forbids_schema_change(const struct config_callbacks *world, const struct kv *kv,
-                                 struct span key, struct arena *arena, struct config_fault *out)
+                                 struct span key, struct arena *arena, struct config_error *out)
 {
     if (!world->permits || !span_starts(key, keys_prefix(KEYS_SCHEMA)))
         return false;
@@ -584,7 +586,7 @@ bool guard_forbids_schema_change(const struct config_callbacks *world, const str
     }
     if (!environment.len)
         return false;
-    *out = (struct config_fault){ .message = arena_format_span(
+    *out = (struct config_error){ .message = arena_format_span(
                                       arena,
                                       "the schema applies to guarded configs of the environment "
                                       "%.*s, so changing it needs the verb admin there",
@@ -688,7 +690,7 @@ static const char *format_share(const struct guard_count *c, int64_t total, cons
 }
 
 bool guard_deletion_limit_exceeded(const struct guard_counts *all, size_t i, struct impact *m,
-                                   struct arena *arena, struct config_fault *out)
+                                   struct arena *arena, struct config_error *out)
 {
     const struct guard_count *c = &all->items[i];
     struct arena scratch;
@@ -700,7 +702,7 @@ bool guard_deletion_limit_exceeded(const struct guard_counts *all, size_t i, str
     if (m->over || c->deleted * 100 <= c->percent_max * total)
         return false;
     *out =
-        (struct config_fault){ .environment = c->environment,
+        (struct config_error){ .environment = c->environment,
                                .by = c->hide_name ? NULL : "guard",
                                .name = c->name,
                                .message = arena_format_span(

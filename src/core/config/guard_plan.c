@@ -390,9 +390,9 @@ static const char *merge_value(struct merged_plan *all, const struct impact_valu
 
 /* ---- guards with "rollout": true ---- */
 
-bool guard_wave_has_limited_exposure(const struct rollout_wave *w)
+bool guard_is_rollout_wave_small_enough(const struct rollout_wave *w)
 {
-    return !rollout_wave_covers_all(w) &&
+    return !rollout_wave_has_no_targeting_limits(w) &&
            (w->where || w->each.len || w->share <= ROLLOUT_SHARE_SCALE / 2);
 }
 
@@ -418,14 +418,14 @@ static const char *apply_minimum(const struct merged_plan *all, struct rollout_p
     size_t first = 0;
     if (p->bake_s < GUARD_BAKE_MIN_S && !p->n_gates)
         p->bake_s = GUARD_BAKE_MIN_S;
-    if (p->n_waves && rollout_wave_covers_all(p->waves))
+    if (p->n_waves && rollout_wave_has_no_targeting_limits(p->waves))
         p->n_waves = 0; /* the default waves satisfy both guards */
     /* Find the first wave that can reach any client, because it does not select clients by label.
      * This matters if an affected value has no rollout plan prescribed by a guard: that value's
      * clients may lack the labels that the earlier waves select. */
     while (all->unplanned.value && first < p->n_waves && p->waves[first].where)
         first++;
-    if (!p->n_waves || (first < p->n_waves && guard_wave_has_limited_exposure(&p->waves[first])))
+    if (!p->n_waves || (first < p->n_waves && guard_is_rollout_wave_small_enough(&p->waves[first])))
         return NULL;
     return arena_format(all->arena,
                         "%s requires a rollout in stages, which the waves of %s do not ensure: "

@@ -37,7 +37,7 @@ static void add_change(struct raw_write *w, struct change x)
 
 static void add_put(struct raw_write *w, const struct kv_put *p)
 {
-    if (!keys_is_reserved(p->key) || !impact_is_tracked_key(p->key))
+    if (!keys_is_reserved(p->key) || !impact_analysis_applies_to_key(p->key))
         return;
     /* Count a put with a lease as a deletion too, because the key is deleted when the lease
      * expires. */
@@ -76,7 +76,7 @@ static void add_range(struct raw_write *w, const struct kv_delete *d, enum keys_
 
 static void add_delete(struct raw_write *w, const struct kv_delete *d)
 {
-    if (!d->range_end.len && keys_is_reserved(d->key) && impact_is_tracked_key(d->key))
+    if (!d->range_end.len && keys_is_reserved(d->key) && impact_analysis_applies_to_key(d->key))
         add_change(w, (struct change){ .key = d->key, .deletes = true });
     for (size_t i = 0; d->range_end.len && i < GUARDED_PREFIXES; i++)
         add_range(w, d, guarded_prefixes[i]);
@@ -161,9 +161,10 @@ static enum guard_raw_verdict check_value(struct impact *m, const struct impact_
     while (guard_walk_next(&w)) {
         if (!w.guard.refuse_raw)
             continue;
-        bool may = keys_range_for_special_permission(KEYS_OVERRIDE, impact_value_key(v, m->arena),
-                                                     SPAN_NONE, UINT32_MAX, &from, &to) &&
-                   may_override(m->world, from.key, SPAN_NONE);
+        bool may =
+            keys_map_permission_to_reserved_range(KEYS_OVERRIDE, impact_value_key(v, m->arena),
+                                                  SPAN_NONE, UINT32_MAX, &from, &to) &&
+            may_override(m->world, from.key, SPAN_NONE);
         return may ? GUARD_RAW_OVERRIDDEN : GUARD_RAW_REFUSED;
     }
     return GUARD_RAW_ALLOWED;
@@ -213,7 +214,7 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *worl
      * lease expiry, and it sees only one branch's value for each key. */
     m.structural |= w.deletes || w.branches;
     if (fence)
-        impact_build_raw_conflict_compares(&m, w.deleted, w.deleted_end, fence, arena);
+        impact_build_raw_write_conflict_compares(&m, w.deleted, w.deleted_end, fence, arena);
     return verdict;
 }
 
@@ -229,9 +230,9 @@ static bool add_if_leased(void *context, struct span key, const struct kv_versio
     return !w->over;
 }
 
-struct span guard_find_leased_dependency(const struct config_callbacks *world, const struct kv *kv,
-                                         const struct guard *g, struct span name,
-                                         struct arena *arena)
+struct span guard_find_dependency_on_leased_key(const struct config_callbacks *world,
+                                                const struct kv *kv, const struct guard *g,
+                                                struct span name, struct arena *arena)
 {
     struct raw_write w = { .kv = kv, .arena = arena };
     w.changes = ARENA_NEW(arena, struct change_set);

@@ -5,7 +5,7 @@
 
 static void put(struct kv *kv, struct arena *arena, const char *name, const char *value)
 {
-    struct kv_put p = { .key = config_rule_key(KEYS_GUARD, span_text(name), arena),
+    struct kv_put p = { .key = config_build_schema_or_guard_key(KEYS_GUARD, span_text(name), arena),
                         .value = span_text(value) };
     struct kv_put_result result;
     const struct kv_change *changes;
@@ -15,7 +15,7 @@ static void put(struct kv *kv, struct arena *arena, const char *name, const char
     kv_end(kv, &changes, &n);
 }
 
-static struct guard_demands demands(const struct kv *kv, struct arena *arena)
+static struct guard_requirements demands(const struct kv *kv, struct arena *arena)
 {
     struct change x = { .key = config_build_store_key(arena, SPAN("e"), SPAN("a/b")),
                         .value = SPAN("1") };
@@ -29,7 +29,7 @@ TEST(guard_strictest_of_all_holds)
 {
     struct alloc heap;
     struct arena arena;
-    struct guard_demands g;
+    struct guard_requirements g;
     alloc_heap(&heap);
     arena_open(&arena, &heap);
     struct kv *kv = kv_open(&heap);

@@ -491,7 +491,7 @@ static void visit_op(struct impact *m, const struct kv_op *op, struct span key)
     }
 }
 
-bool impact_is_tracked_key(struct span key)
+bool impact_analysis_applies_to_key(struct span key)
 {
     return span_starts(key, keys_prefix(KEYS_CONFIG)) || span_starts(key, keys_prefix(KEYS_FLAG)) ||
            span_starts(key, keys_prefix(KEYS_FLAGSET)) || span_starts(key, keys_prefix(KEYS_ENV));
@@ -514,7 +514,7 @@ static struct span find_isolated_environment(struct impact *m)
     for (size_t i = 0; i < m->txn->n_success; i++) {
         struct span key = written_key(&m->txn->success[i]), environment, name;
         enum link_kind kind;
-        if (!impact_is_tracked_key(key))
+        if (!impact_analysis_applies_to_key(key))
             continue;
         if (!link_parse_store_key(key, &kind, &environment, &name))
             environment = span_from(key, keys_prefix(KEYS_ENV).len);
@@ -559,7 +559,7 @@ void impact_compute(struct impact *m, size_t from, size_t to)
     impact_add_spring_client_envs(m);
     for (size_t i = from; i < to && !m->over; i++) {
         struct span key = written_key(&m->txn->success[i]);
-        if (impact_is_tracked_key(key))
+        if (impact_analysis_applies_to_key(key))
             visit_op(m, &m->txn->success[i], key);
     }
     while (m->queue && !m->over) {

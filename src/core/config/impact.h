@@ -133,7 +133,7 @@ struct impact {
 };
 
 /* True if the key is a config, a flag, an environment's shared rules or an environment record. */
-bool impact_is_tracked_key(struct span key);
+bool impact_analysis_applies_to_key(struct span key);
 /*
  * Finds the values affected by the operations from..to-1 of m->txn, by comparing the current state
  * with the state after the whole transaction. The caller sets the fields of m that precede the
@@ -195,9 +195,10 @@ void impact_merge_spring_client_changes(struct impact *m);
 bool impact_is_spring_app_root_key(struct span name);
 /* Resolves a config's references as for a Spring client. This differs from impact_resolve_config
  * for an environment without a record: here it falls back to the configs of "default". */
-bool impact_resolve_for_spring(struct impact *m, enum impact_side side, struct span source,
-                               const struct impact_environment *reader, struct found *value,
-                               struct arena *arena);
+bool impact_resolve_config_for_spring_client(struct impact *m, enum impact_side side,
+                                             struct span source,
+                                             const struct impact_environment *reader,
+                                             struct found *value, struct arena *arena);
 /* Finds the environments that Spring clients fall back to if the write removes a property from `v`.
  * They then get the property from a config that `v` overrides. Stores the environments that can
  * hold such a config in `out`, and returns their number. */
@@ -235,7 +236,8 @@ const struct rollout *impact_find_rollout_with_broken_flag(struct impact *all,
 /* ---- schema_access.c ---- */
 
 /* True if the caller wrote the stored schema and cannot read all configs. */
-bool schema_is_by_caller_without_read_all(const struct impact *m, const struct kv_version *schema);
+bool schema_author_is_caller_with_limited_read(const struct impact *m,
+                                               const struct kv_version *schema);
 /* True if the result of validating the value depends on a config that the caller cannot read. */
 bool schema_validation_would_leak_value(struct impact *m, const struct impact_value *v,
                                         struct arena *scratch);
@@ -277,10 +279,10 @@ bool guard_covers(struct impact *m, const struct guard *g, struct span name,
  * out. The write is allowed if the caller administers the environment, or if the write also changes
  * a guarded value and will therefore be reviewed. Resets `scratch`. */
 bool guard_forbids_new_ancestors(struct impact *m, struct arena *scratch, struct arena *arena,
-                                 struct config_fault *out);
+                                 struct config_error *out);
 
-enum guard_demand { GUARD_APPROVALS, GUARD_ROLLOUT, GUARD_APPROVALS_OR_ROLLOUT };
-struct guard_demands {
+enum guard_requirement_kind { GUARD_APPROVALS, GUARD_ROLLOUT, GUARD_APPROVALS_OR_ROLLOUT };
+struct guard_requirements {
     int64_t approvals;
     bool author_too;
     bool over;     /* a limit was exceeded, so some guards' requirements may be missing */
@@ -292,8 +294,9 @@ struct guard_demands {
      */
     struct change_set keys;
 };
-struct guard_demands guard_find_demands(const struct change_set *c, const struct kv *kv,
-                                        enum guard_demand demand, struct arena *arena);
+struct guard_requirements guard_find_demands(const struct change_set *c, const struct kv *kv,
+                                             enum guard_requirement_kind demand,
+                                             struct arena *arena);
 /* Counts one deleted value towards the deletion limit of the iterator's current guard. */
 void guard_count_deletion(struct guard_counts *all, const struct guard_walk *w, bool hide_name,
                           struct arena *arena);
@@ -301,23 +304,24 @@ void guard_count_deletion(struct guard_counts *all, const struct guard_walk *w, 
 /* True if entry i of the deletion counts exceeds the percentage that its guard allows. Deleting a
  * single config is always allowed. The caller must check m->over afterwards. */
 bool guard_deletion_limit_exceeded(const struct guard_counts *all, size_t i, struct impact *m,
-                                   struct arena *arena, struct config_fault *out);
+                                   struct arena *arena, struct config_error *out);
 
 /* ---- draft_permissions.c ---- */
 
 /* Returns an error message if one of `keys` changes an environment's parent or shared rules, and
  * the caller lacks the admin permission on that environment. Returns NULL otherwise, and also if
  * the caller cannot read the change set `c`. */
-const char *draft_admin_permission_error(const struct change_set *c, const struct change_set *keys,
-                                         const char *action, struct arena *arena);
+const char *draft_explain_missing_admin_permission(const struct change_set *c,
+                                                   const struct change_set *keys,
+                                                   const char *action, struct arena *arena);
 
 /* ---- draft_dependencies.c ---- */
 
 /* Returns a hash of the values that guarded configs and flags would start to depend on after the
  * changes, for example the target of a new reference. An approval stores this hash, and is valid
  * only while the hash stays the same. Returns an empty span if a limit was exceeded. */
-struct span draft_dependencies_digest(const struct change_set *c, const struct kv *kv,
-                                      struct arena *arena);
+struct span draft_hash_new_dependency_values(const struct change_set *c, const struct kv *kv,
+                                             struct arena *arena);
 /* Writes a JSON array of the environments that the changes affect, to be stored with an approval.
  * The last item is an object that identifies the affected values. If a limit is exceeded, the array
  * is incomplete. That is safe: at worst the approval is later treated as outdated. */
@@ -345,7 +349,7 @@ void impact_for_each_rollout_dependent(struct impact *write, staged_reader_callb
                                        void *context);
 /* True if a value being rolled out (write->rollouts) may depend on a value that the write
  * affects. */
-bool impact_is_referenced_by_rollouts(struct impact *write);
+bool impact_may_affect_rollout_values(struct impact *write);
 /* Builds the transaction that writes the rollout's new values. Returns false if one of its staged
  * values is missing. */
 bool rollout_build_final_write_txn(const struct rollout *r, const struct kv *kv,
@@ -358,20 +362,20 @@ bool rollout_build_final_write_txn(const struct rollout *r, const struct kv *kv,
  * is deleted when its lease expires, which no guard can prevent. So a guard with "refuse_raw" must
  * never cover a value that depends on a leased key.
  */
-struct span guard_find_leased_dependency(const struct config_callbacks *world, const struct kv *kv,
-                                         const struct guard *g, struct span name,
-                                         struct arena *arena);
+struct span guard_find_dependency_on_leased_key(const struct config_callbacks *world,
+                                                const struct kv *kv, const struct guard *g,
+                                                struct span name, struct arena *arena);
 
 /* ---- impact_reads.c ---- */
 
 /* True if the transaction makes `v` depend on a key with a lease. `m` must have been computed with
  * `ignore_values` set, because a value can gain such a dependency without its content changing. */
-bool impact_adds_leased_dependency(struct impact *m, const struct impact_value *v,
-                                   struct arena *arena);
+bool impact_adds_dependency_on_leased_key(struct impact *m, const struct impact_value *v,
+                                          struct arena *arena);
 /* Checks whether the transaction makes `v` depend on a key that is being rolled out, for example by
  * adding a reference to it. Returns that rollout from m->rollouts, or NULL. `m` must have been
  * computed with `ignore_values` set. */
-const struct rollout *impact_find_new_dependency_in_rollout(struct impact *m,
+const struct rollout *impact_find_rollout_of_new_dependency(struct impact *m,
                                                             const struct impact_value *v,
                                                             struct arena *arena);
 /* Returns a running rollout that conflicts with the write over the value `v`, or NULL. There are
@@ -390,7 +394,7 @@ const struct rollout *impact_find_conflicting_rollout(struct impact *write, stru
 /* A guard with "rollout": true requires a small first wave. Unless the plan has gates, it also
  * requires a wait (bake time) of at least this many seconds per wave. */
 enum { GUARD_BAKE_MIN_S = 10 /* the time that the health gate needs by default */ };
-bool guard_wave_has_limited_exposure(const struct rollout_wave *w);
+bool guard_is_rollout_wave_small_enough(const struct rollout_wave *w);
 /* Merges into *plan the rollout plans that the guards of all affected values prescribe. If any
  * guard prescribes a plan, sets *fixed and enforces the minimum for "rollout": true. Also adds
  * missing guarded environments to the plan's list. Returns an error message, or NULL. */
@@ -421,6 +425,6 @@ size_t impact_build_conflict_compares(const struct impact *m, struct kv_txn *txn
                                       struct kv_compare *out, size_t room, struct arena *arena);
 /* Like impact_build_conflict_compares, for a raw write. deleted..deleted_end must cover all ranges
  * that the write deletes. The compares also fail if a key is created in that range. */
-void impact_build_raw_conflict_compares(const struct impact *m, struct span deleted,
-                                        struct span deleted_end, struct request_fence *out,
-                                        struct arena *arena);
+void impact_build_raw_write_conflict_compares(const struct impact *m, struct span deleted,
+                                              struct span deleted_end, struct request_fence *out,
+                                              struct arena *arena);

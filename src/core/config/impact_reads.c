@@ -55,7 +55,8 @@ static void read_spring_source(struct search *s, struct span key, struct arena *
     s->m->seen = &s->read;
     struct found copy = value;
     if (s->environment->levels[s->side] == 1 || impact_is_spring_app_root_key(name))
-        (void)impact_resolve_for_spring(s->m, s->side, key, s->environment, &copy, arena);
+        (void)impact_resolve_config_for_spring_client(s->m, s->side, key, s->environment, &copy,
+                                                      arena);
     (void)impact_resolve_config(s->m, s->side, key, environment, &value, arena);
     s->m->seen = NULL;
 }
@@ -116,8 +117,8 @@ static bool has_lease(const struct kv *kv, struct read_set keys)
     return false;
 }
 
-bool impact_adds_leased_dependency(struct impact *m, const struct impact_value *v,
-                                   struct arena *arena)
+bool impact_adds_dependency_on_leased_key(struct impact *m, const struct impact_value *v,
+                                          struct arena *arena)
 {
     return has_lease(m->kv, keys_of(m, v, IMPACT_AFTER, arena)) &&
            !has_lease(m->kv, keys_of(m, v, IMPACT_BEFORE, arena));
@@ -131,7 +132,7 @@ static bool has_key(struct read_set keys, struct span key)
     return false;
 }
 
-const struct rollout *impact_find_new_dependency_in_rollout(struct impact *m,
+const struct rollout *impact_find_rollout_of_new_dependency(struct impact *m,
                                                             const struct impact_value *v,
                                                             struct arena *arena)
 {

@@ -78,9 +78,10 @@ bool impact_is_spring_app_root_key(struct span name)
     return name.len && name.data[name.len - 1] == '/';
 }
 
-bool impact_resolve_for_spring(struct impact *m, enum impact_side side, struct span source,
-                               const struct impact_environment *reader, struct found *value,
-                               struct arena *arena)
+bool impact_resolve_config_for_spring_client(struct impact *m, enum impact_side side,
+                                             struct span source,
+                                             const struct impact_environment *reader,
+                                             struct found *value, struct arena *arena)
 {
     struct span chain[] = { reader->name, BASE };
     struct config_callbacks anybody = { .provides = m->world->provides,
@@ -173,7 +174,8 @@ static struct found read_value(struct impact *m, const struct impact_value *v,
                                struct arena *arena)
 {
     struct found value = v->stored[side];
-    if (reader && !impact_resolve_for_spring(m, side, v->source[side], reader, &value, arena))
+    if (reader &&
+        !impact_resolve_config_for_spring_client(m, side, v->source[side], reader, &value, arena))
         return v->stored[side];
     return value;
 }

@@ -213,7 +213,7 @@ static void import_flags(struct importer *i)
 
 /* ---- whole files ---- */
 
-struct span import_key_prefix(const struct change_set *c, struct arena *arena)
+struct span import_get_target_key_prefix(const struct change_set *c, struct arena *arena)
 {
     if (!c->import->flags)
         return config_build_store_key(arena, c->environment, c->import->prefix);
@@ -221,7 +221,7 @@ struct span import_key_prefix(const struct change_set *c, struct arena *arena)
                       SPAN("/"));
 }
 
-bool import_is_exempt_from_deletion(const struct import *m, struct span name)
+bool import_replace_mode_must_keep_key(const struct import *m, struct span name)
 {
     return m->keep.len && span_starts(name, m->keep);
 }
@@ -256,7 +256,7 @@ static void remove_missing(void *context, struct span rest, const struct kv_vers
     struct removal_scan *r = context;
     struct change_set *c = r->c;
     (void)same;
-    if (import_is_exempt_from_deletion(c->import, rest))
+    if (import_replace_mode_must_keep_key(c->import, rest))
         return;
     while (r->at < r->n && span_compare(c->items[r->at].key, kv_key(v)) < 0)
         r->at++;
@@ -275,7 +275,7 @@ enum err change_set_plan_import(struct change_set *c, const struct kv *kv, struc
         import_keep_stored_value_if_equal(m, kv, &c->items[i], arena);
     if (!m->replace || c->n_faults)
         return ERR_OK;
-    struct change_walk all = { .prefixes = { import_key_prefix(c, arena) }, .n = 1 };
+    struct change_walk all = { .prefixes = { import_get_target_key_prefix(c, arena) }, .n = 1 };
     struct removal_scan r = { .c = c, .arena = arena, .n = c->n };
-    return change_merge_join_key_ranges(kv, &all, &all, arena, remove_missing, &r);
+    return config_walk_two_key_ranges_in_order(kv, &all, &all, arena, remove_missing, &r);
 }

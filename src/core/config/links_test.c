@@ -30,7 +30,7 @@ static void fixture_close(struct fixture *f)
 /* A NULL value deletes the key. */
 static void store(struct fixture *f, enum keys_name prefix, const char *name, const char *value)
 {
-    struct span key = config_rule_key(prefix, span_text(name), &f->arena);
+    struct span key = config_build_schema_or_guard_key(prefix, span_text(name), &f->arena);
     struct kv_put_result put;
     struct kv_delete_result deleted;
     const struct kv_change *changes;
@@ -124,7 +124,7 @@ TEST(links_let_a_new_parent_skip_permissions_of_unrelated_environments)
         struct config_callbacks world = { .links = f.links,
                                           .permits = count_permission_check,
                                           .context = &checks[i] };
-        struct config_faults faults = { 0 };
+        struct config_errors faults = { 0 };
         struct kv_txn txn;
         const char *why;
         EXPECT(environment_build_put_txn(f.links, f.kv, SPAN("a"), SPAN("base"), &f.arena, &txn,

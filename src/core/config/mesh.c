@@ -4,7 +4,7 @@
 
 struct mesh_validator {
     const struct config_callbacks *world;
-    struct config_faults *faults;
+    struct config_errors *faults;
     struct arena *arena;
     struct span key;
     enum err err;
@@ -13,7 +13,7 @@ struct mesh_validator {
 static void add_error(void *context, struct span pointer, struct span message, bool nowhere)
 {
     struct mesh_validator *j = context;
-    struct config_fault f = { .environment = SPAN(MESH_ENVIRONMENT), .key = j->key };
+    struct config_error f = { .environment = SPAN(MESH_ENVIRONMENT), .key = j->key };
     if (j->faults->n < CONFIG_FAULTS_MAX) {
         f.pointer = arena_copy(j->arena, pointer);
         f.message = arena_copy(j->arena, message);
@@ -48,7 +48,7 @@ static bool speaks_tcp(const struct resolving *scope, struct mesh_name name, str
 }
 
 enum err config_validate_mesh(const struct resolving *scope, bool forced, struct span key,
-                              struct span value, struct config_faults *faults, struct arena *arena)
+                              struct span value, struct config_errors *faults, struct arena *arena)
 {
     struct arena scratch;
     struct mesh_name name;

@@ -26,7 +26,7 @@ struct level {
     struct level *next, *next_in_scope;
 };
 
-struct prerequisite_check {
+struct prerequisite_checker {
     const struct config_callbacks *world;
     const struct kv *kv;
     const struct kv_txn *txn;
@@ -45,13 +45,13 @@ struct prerequisite_check {
     struct span denied_name, denied_in;
 };
 
-static bool exceeds_budget(struct prerequisite_check *c, size_t work)
+static bool exceeds_budget(struct prerequisite_checker *c, size_t work)
 {
     c->work += work;
     return c->work > IMPACT_WORK_MAX;
 }
 
-static bool deny(struct prerequisite_check *c, const char *kind, struct span name, struct span in)
+static bool deny(struct prerequisite_checker *c, const char *kind, struct span name, struct span in)
 {
     c->denied_kind = kind;
     c->denied_name = name;
@@ -59,7 +59,7 @@ static bool deny(struct prerequisite_check *c, const char *kind, struct span nam
     return true;
 }
 
-static bool may_read(const struct prerequisite_check *c, struct span key, struct span end)
+static bool may_read(const struct prerequisite_checker *c, struct span key, struct span end)
 {
     struct request r = { .type = REQUEST_RANGE, .range = { .key = key, .range_end = end } };
     return c->world->permits(c->world->context, &r) == ERR_OK;
@@ -84,7 +84,7 @@ struct fval flag_parse_prerequisites(struct span definition, struct arena *arena
 
 /* ---- environments ---- */
 
-static struct level *level_of(struct prerequisite_check *c, struct span name)
+static struct level *level_of(struct prerequisite_checker *c, struct span name)
 {
     for (struct level *l = c->levels; l; l = l->next, c->work++)
         if (span_equal(l->name, name))
@@ -105,7 +105,7 @@ static struct level *level_of(struct prerequisite_check *c, struct span name)
 
 /* Loads the named environment and its ancestors. If it may have descendants, loads all
  * environments. */
-static struct level *load_levels(struct prerequisite_check *c, struct span name)
+static struct level *load_levels(struct prerequisite_checker *c, struct span name)
 {
     struct kv_range all = environment_records_range(&c->scratch);
     struct kv_range_result found = { 0 };
@@ -153,7 +153,7 @@ static bool is_new_ancestor(const struct level *l, const struct level *own)
 /* Sets c->scope to the environments in which prerequisite flags and shared rules are looked up.
  * Returns false if the caller can read the flags of all those environments, so that no permission
  * check is needed. */
-static bool set_scope(struct prerequisite_check *c, relation *includes, const struct level *own)
+static bool set_scope(struct prerequisite_checker *c, relation *includes, const struct level *own)
 {
     bool restricted = false;
     c->scope = NULL;
@@ -170,7 +170,7 @@ static bool set_scope(struct prerequisite_check *c, relation *includes, const st
 
 /* ---- shared rules ---- */
 
-static long find_rule(struct prerequisite_check *c, struct level *l, struct span name)
+static long find_rule(struct prerequisite_checker *c, struct level *l, struct span name)
 {
     if (!l->index) {
         const struct kv_version *v = kv_get(c->kv, flagset_shared_key(c->arena, l->name), 0);
@@ -188,7 +188,7 @@ struct rule_name {
     struct rule_name *next;
 };
 
-static void push_references(struct prerequisite_check *c, const struct fval *v,
+static void push_references(struct prerequisite_checker *c, const struct fval *v,
                             struct rule_name **stack)
 {
     c->work++;
@@ -206,7 +206,7 @@ static void push_references(struct prerequisite_check *c, const struct fval *v,
 }
 
 /* True if the caller may not read the shared rule `first`, or a rule that it refers to. */
-static bool rule_is_denied(struct prerequisite_check *c, struct span first)
+static bool rule_is_denied(struct prerequisite_checker *c, struct span first)
 {
     struct rule_name start = { first, NULL }, *stack = &start;
     while (stack) {
@@ -229,7 +229,7 @@ static bool rule_is_denied(struct prerequisite_check *c, struct span first)
 
 /* True if `rule` refers to an unreadable shared rule that its previous version `old` did not refer
  * to. `old` may be NULL. */
-static bool adds_denied_rule(struct prerequisite_check *c, const struct fval *rule,
+static bool adds_denied_rule(struct prerequisite_checker *c, const struct fval *rule,
                              const struct fval *old)
 {
     struct rule_name *wanted = NULL, *kept = NULL;
@@ -252,7 +252,7 @@ static bool adds_denied_rule(struct prerequisite_check *c, const struct fval *ru
 /* True if the shared rules in `text` add a reference that the caller may not read. They are
  * compared with the current rules of the environment `own`. If `own` is NULL, every reference
  * counts as added. */
-static bool flagset_is_denied(struct prerequisite_check *c, struct span text, struct level *own)
+static bool flagset_is_denied(struct prerequisite_checker *c, struct span text, struct level *own)
 {
     struct fval rules = field_of(text, SPAN("$evaluators"), FVAL_OBJECT, &c->scratch);
     for (uint32_t i = 0; i < rules.n; i++) {
@@ -269,7 +269,7 @@ static bool flagset_is_denied(struct prerequisite_check *c, struct span text, st
 /* True if the caller may not read the prerequisite flag `name` in one of the environments in
  * c->scope. An environment that lacks the flag is skipped, except for `own`, the environment being
  * written. */
-static bool prerequisite_is_denied(struct prerequisite_check *c, struct span name,
+static bool prerequisite_is_denied(struct prerequisite_checker *c, struct span name,
                                    const struct level *own)
 {
     for (const struct level *l = c->scope; l; l = l->next_in_scope) {
@@ -287,7 +287,7 @@ static bool prerequisite_is_denied(struct prerequisite_check *c, struct span nam
 /* True if the new flag definition adds a dependency that the caller may not read. Unreadable
  * dependencies that the flag already has are allowed, so that its owner can still edit it and
  * switch it off. Reordering unreadable prerequisites is refused. */
-static bool flag_is_denied(struct prerequisite_check *c, struct span text, struct span old_text,
+static bool flag_is_denied(struct prerequisite_checker *c, struct span text, struct span old_text,
                            const struct level *own)
 {
     struct fval wanted = flag_parse_prerequisites(text, &c->scratch);
@@ -309,7 +309,7 @@ static bool flag_is_denied(struct prerequisite_check *c, struct span text, struc
 }
 
 /* Returns the definition that a running rollout will write, or an empty span. */
-static struct span staged_definition(struct prerequisite_check *c, struct span key)
+static struct span staged_definition(struct prerequisite_checker *c, struct span key)
 {
     const struct rollout *r =
         c->world->rollouts
@@ -330,7 +330,7 @@ static struct span staged_definition(struct prerequisite_check *c, struct span k
  * If the caller cannot read the stored definition, every dependency counts as added. Otherwise
  * `text` is compared with the stored definition, and during a rollout also with the staged one. The
  * write is allowed if either comparison finds no new unreadable dependency. */
-static bool flag_write_is_denied(struct prerequisite_check *c, const struct level *own,
+static bool flag_write_is_denied(struct prerequisite_checker *c, const struct level *own,
                                  struct span name, struct span text)
 {
     const struct kv_version *old = NULL;
@@ -349,7 +349,7 @@ static bool flag_write_is_denied(struct prerequisite_check *c, const struct leve
 
 /* True if the flag or shared rules at `key` belong to the environment `l` and have a dependency
  * that the caller may not read. */
-static bool source_is_denied(struct prerequisite_check *c, const struct level *l, struct span key,
+static bool source_is_denied(struct prerequisite_checker *c, const struct level *l, struct span key,
                              struct span text)
 {
     enum link_kind kind;
@@ -370,7 +370,7 @@ static bool source_is_denied(struct prerequisite_check *c, const struct level *l
 /* True if a flag or shared rule of the environment `l` has a dependency that the caller may not
  * read. Checks the stored definitions, those staged by rollouts, and those that the transaction
  * writes. */
-static bool level_is_denied(struct prerequisite_check *c, const struct level *l)
+static bool level_is_denied(struct prerequisite_checker *c, const struct level *l)
 {
     struct kv_range all = { .key = flagset_key(&c->scratch, l->name, SPAN_NONE) };
     struct kv_range_result found;
@@ -391,7 +391,7 @@ static bool level_is_denied(struct prerequisite_check *c, const struct level *l)
     return rules && source_is_denied(c, l, kv_key(rules), kv_value(rules));
 }
 
-static bool link_is_denied(struct prerequisite_check *c, const struct level *own, relation *from,
+static bool link_is_denied(struct prerequisite_checker *c, const struct level *own, relation *from,
                            relation *to)
 {
     if (!set_scope(c, to, own))
@@ -408,17 +408,18 @@ static bool link_is_denied(struct prerequisite_check *c, const struct level *own
 
 /* ---- writes ---- */
 
-struct prerequisite_check *prerequisite_check_open(const struct config_callbacks *world,
-                                                   const struct kv *kv, const struct kv_txn *txn,
-                                                   struct arena *arena)
+struct prerequisite_checker *prerequisite_checker_open(const struct config_callbacks *world,
+                                                       const struct kv *kv,
+                                                       const struct kv_txn *txn,
+                                                       struct arena *arena)
 {
-    struct prerequisite_check *c = ARENA_NEW(arena, struct prerequisite_check);
-    *c = (struct prerequisite_check){ .world = world, .kv = kv, .txn = txn, .arena = arena };
+    struct prerequisite_checker *c = ARENA_NEW(arena, struct prerequisite_checker);
+    *c = (struct prerequisite_checker){ .world = world, .kv = kv, .txn = txn, .arena = arena };
     return c;
 }
 
-static bool put_is_denied(struct prerequisite_check *c, const struct kv_put *put,
-                          struct config_fault *f)
+static bool put_is_denied(struct prerequisite_checker *c, const struct kv_put *put,
+                          struct config_error *f)
 {
     enum link_kind kind;
     if (c->txn && span_starts(put->key, keys_prefix(KEYS_ENV))) {
@@ -438,12 +439,12 @@ static bool put_is_denied(struct prerequisite_check *c, const struct kv_put *put
                              : flag_write_is_denied(c, own, f->key, put->value);
 }
 
-bool prerequisite_check_rejects_put(struct prerequisite_check *c, const struct kv_put *put,
-                                    struct arena *arena, struct config_fault *out)
+bool prerequisite_checker_rejects_put(struct prerequisite_checker *c, const struct kv_put *put,
+                                      struct arena *arena, struct config_error *out)
 {
     if (!c->world->permits)
         return false;
-    *out = (struct config_fault){ .message = SPAN("too many prerequisites and shared rules to "
+    *out = (struct config_error){ .message = SPAN("too many prerequisites and shared rules to "
                                                   "check: change fewer flags at once") };
     c->denied_kind = NULL;
     arena_open(&c->scratch, arena->alloc);
@@ -456,12 +457,12 @@ bool prerequisite_check_rejects_put(struct prerequisite_check *c, const struct k
     return denied;
 }
 
-bool prerequisite_must_write_fence_key(const struct prerequisite_check *c)
+bool prerequisite_checker_must_fence_other_writes(const struct prerequisite_checker *c)
 {
     return c && c->links_unreadable && c->world->guards_11;
 }
 
-size_t prerequisite_build_compares(const struct prerequisite_check *c, struct kv_compare *out,
+size_t prerequisite_build_compares(const struct prerequisite_checker *c, struct kv_compare *out,
                                    size_t used, struct arena *arena)
 {
     struct span flags = keys_prefix(KEYS_FLAG);
@@ -491,13 +492,14 @@ size_t prerequisite_build_compares(const struct prerequisite_check *c, struct kv
 
 /* True if a raw put adds a dependency that the caller may not read. Changes of an environment's
  * parent are not checked, because only administrators can make them with a raw write. */
-static bool raw_put_is_denied(struct prerequisite_check *c, const struct kv_put *put)
+static bool raw_put_is_denied(struct prerequisite_checker *c, const struct kv_put *put)
 {
-    struct config_fault unused;
-    return keys_is_reserved(put->key) && prerequisite_check_rejects_put(c, put, c->arena, &unused);
+    struct config_error unused;
+    return keys_is_reserved(put->key) &&
+           prerequisite_checker_rejects_put(c, put, c->arena, &unused);
 }
 
-static bool raw_txn_is_denied(struct prerequisite_check *c, const struct kv_txn *t)
+static bool raw_txn_is_denied(struct prerequisite_checker *c, const struct kv_txn *t)
 {
     for (size_t i = 0; i < t->n_success + t->n_failure; i++) {
         const struct kv_op *op = i < t->n_success ? &t->success[i] : &t->failure[i - t->n_success];
@@ -508,17 +510,17 @@ static bool raw_txn_is_denied(struct prerequisite_check *c, const struct kv_txn 
     return false;
 }
 
-static bool raw_write_is_denied(struct prerequisite_check *c, const struct request *r)
+static bool raw_write_is_denied(struct prerequisite_checker *c, const struct request *r)
 {
     return (r->type == REQUEST_PUT && raw_put_is_denied(c, &r->put)) ||
            (r->type == REQUEST_TXN && raw_txn_is_denied(c, &r->txn));
 }
 
-void prerequisite_add_raw_write_compares(const struct config_callbacks *world, const struct kv *kv,
-                                         const struct request *r, struct request_fence *fence,
-                                         struct arena *arena)
+void flag_add_env_parent_compare_to_raw_write(const struct config_callbacks *world,
+                                              const struct kv *kv, const struct request *r,
+                                              struct request_fence *fence, struct arena *arena)
 {
-    struct prerequisite_check c = { .world = world, .kv = kv, .arena = arena };
+    struct prerequisite_checker c = { .world = world, .kv = kv, .arena = arena };
     struct kv_compare *compare = ARENA_NEW(arena, struct kv_compare);
     /* Add a compare that fails if an environment's parent changes before the write commits. If the
      * guard check has already added compares, they detect such a change too. */
@@ -527,11 +529,12 @@ void prerequisite_add_raw_write_compares(const struct config_callbacks *world, c
         fence->condition = (struct kv_txn){ .compares = compare, .n_compares = 1 };
 }
 
-enum err prerequisite_authorize_raw_write(const struct config_callbacks *world, const struct kv *kv,
-                                          const struct request *r, struct alloc *alloc)
+enum err flag_prerequisites_authorize_raw_kv_write(const struct config_callbacks *world,
+                                                   const struct kv *kv, const struct request *r,
+                                                   struct alloc *alloc)
 {
     struct arena arena;
-    struct prerequisite_check c = { .world = world, .kv = kv, .arena = &arena };
+    struct prerequisite_checker c = { .world = world, .kv = kv, .arena = &arena };
     arena_open(&arena, alloc);
     bool denied = raw_write_is_denied(&c, r);
     arena_close(&arena);

@@ -25,7 +25,7 @@ struct environment_presence {
 };
 
 struct deleted_target {
-    struct dangling *m;
+    struct dangling_refs_search *m;
     enum link_kind kind;
     struct environment_presence *levels;
     /* Inheritance chain of the environment being checked; `at` is the current index in the
@@ -52,7 +52,7 @@ static struct span key_of(enum link_kind kind, struct span environment, struct s
 
 /* Parses an environment's shared flag rules and caches the result, because they are searched once
  * for every rule that the write removes. */
-static const struct parsed_flagset *parse_flagset(struct dangling *m, struct span text)
+static const struct parsed_flagset *parse_flagset(struct dangling_refs_search *m, struct span text)
 {
     struct parsed_flagset *p = m->flagsets;
     char why[FLAG_WHY_MAX];
@@ -69,7 +69,7 @@ static const struct parsed_flagset *parse_flagset(struct dangling *m, struct spa
     return m->flagsets = p;
 }
 
-static bool rule_in(struct dangling *m, struct span flagset, struct span name)
+static bool rule_in(struct dangling_refs_search *m, struct span flagset, struct span name)
 {
     return shared_rules_find(parse_flagset(m, flagset)->rules, name) >= 0;
 }
@@ -79,7 +79,7 @@ static bool rule_in(struct dangling *m, struct span flagset, struct span name)
 static bool defines_target(const struct deleted_target *t, struct span environment,
                            const struct kv_txn *txn)
 {
-    struct dangling *m = t->m;
+    struct dangling_refs_search *m = t->m;
     struct span key = key_of(t->kind, environment, m->name, m->scratch);
     struct found found;
     bool fresh, there = config_lookup_after_txn(m->kv, txn, NULL, key, 0, &fresh, &found);
@@ -100,7 +100,7 @@ static const struct environment_presence *presence_in(struct deleted_target *t,
     return t->levels = v;
 }
 
-static bool written_too(const struct dangling *m, struct span key)
+static bool written_too(const struct dangling_refs_search *m, struct span key)
 {
     struct found any;
     bool fresh;
@@ -126,7 +126,7 @@ static bool is_overridden(const struct deleted_target *t, enum link_kind kind, s
 static bool report_referrer(void *context, struct span key)
 {
     const struct deleted_target *t = context;
-    struct dangling *m = t->m;
+    struct dangling_refs_search *m = t->m;
     enum link_kind kind;
     struct span environment, name;
     if (++m->looked > REFERRERS_EXAMINED_MAX || m->n_told == CONFIG_FAULTS_MAX)
@@ -144,7 +144,7 @@ static bool report_referrer(void *context, struct span key)
 
 static void check_environment(struct deleted_target *t, struct span environment)
 {
-    struct dangling *m = t->m;
+    struct dangling_refs_search *m = t->m;
     struct span chain[ENVIRONMENT_LEVELS_MAX];
     size_t n = environment_load_ancestry(m->kv, environment, 0, m->scratch, chain);
     bool concerned = false, before = false, after = false;
@@ -169,8 +169,8 @@ static void check_environment(struct deleted_target *t, struct span environment)
                                 report_referrer, t);
 }
 
-void dangling_find_references(struct dangling *m, enum link_kind kind, struct span environment,
-                              struct span name)
+void dangling_find_references(struct dangling_refs_search *m, enum link_kind kind,
+                              struct span environment, struct span name)
 {
     struct deleted_target t = { .m = m, .kind = kind };
     struct kv_range all = { .key = keys_prefix(KEYS_ENV), .limit = ENVIRONMENTS_MAX };
@@ -191,8 +191,8 @@ void dangling_find_references(struct dangling *m, enum link_kind kind, struct sp
     }
 }
 
-bool dangling_check_removed_rules(struct dangling *m, struct span environment, struct span before,
-                                  struct span after)
+bool dangling_check_removed_rules(struct dangling_refs_search *m, struct span environment,
+                                  struct span before, struct span after)
 {
     if (!m->world->links || !links_count(m->world->links))
         return true;
@@ -222,7 +222,7 @@ bool dangling_check_removed_rules(struct dangling *m, struct span environment, s
 struct secret_referrers {
     const struct config_callbacks *world;
     struct arena *arena;
-    struct config_faults faults;
+    struct config_errors faults;
 };
 
 static const char *link_kind_name(enum link_kind kind)
@@ -236,7 +236,7 @@ static const char *link_kind_name(enum link_kind kind)
 
 void dangling_build_error(const struct config_callbacks *world, enum link_kind kind,
                           struct span key, struct span environment, struct span name,
-                          struct arena *arena, struct config_fault *out)
+                          struct arena *arena, struct config_error *out)
 {
     struct request r = { .type = REQUEST_RANGE, .range = { .key = key } };
     bool may = !world->permits || world->permits(world->context, &r) == ERR_OK;
@@ -259,7 +259,7 @@ void dangling_build_error(const struct config_callbacks *world, enum link_kind k
 static bool report_secret_referrer(void *context, struct span key)
 {
     struct secret_referrers *l = context;
-    struct config_fault f = { 0 };
+    struct config_error f = { 0 };
     enum link_kind kind;
     struct span environment, name;
     CHECK(link_parse_store_key(key, &kind, &environment, &name));
@@ -269,7 +269,7 @@ static bool report_secret_referrer(void *context, struct span key)
 }
 
 void links_find_secret_referrers(const struct config_callbacks *world, struct span name_space,
-                                 struct span path, struct arena *arena, struct config_faults *out)
+                                 struct span path, struct arena *arena, struct config_errors *out)
 {
     struct secret_referrers l = { .world = world, .arena = arena };
     if (world->links)

@@ -177,7 +177,7 @@ static bool resolve_config(struct resolving *r, const struct frame *at, struct s
     size_t n = given ? r->levels
                      : environment_ancestry_after_txn(r->kv, r->txn, environment, r->revision,
                                                       r->arena, parents);
-    bool known = environment_ancestry_is_uncompacted(r->kv, r->revision, r->arena, chain, n);
+    bool known = environment_ancestry_readable_at_revision(r->kv, r->revision, r->arena, chain, n);
     for (size_t i = 0; i < n && !there && known; i++) {
         const struct kv_version *v;
         full = config_build_store_key(r->arena, chain[i], key);
@@ -185,7 +185,7 @@ static bool resolve_config(struct resolving *r, const struct frame *at, struct s
             r->on_lookup(r->on_lookup_context, full);
         known = kv_get_from_retained_history(r->kv, full, r->revision, &v) != ERR_COMPACTED;
         there = config_lookup_after_txn(r->kv, r->txn, r->seen, full, r->revision, &fresh, &found);
-        const struct kv_version *served = rollout_select_version(r->view, full, v);
+        const struct kv_version *served = rollout_select_key_version_for_client(r->view, full, v);
         if (served != v && (there = served != NULL))
             found = (struct found){ kv_value(served), served->type };
     }
@@ -399,7 +399,7 @@ static bool expand_string(struct resolving *r, const struct frame *at, struct sp
         if (!resolve_reference(r, at, reference, &found) ||
             !charge_output(r, found.value.len, reference))
             return false;
-        config_write_bare_value(w, found.value, found.type);
+        config_write_value_without_type(w, found.value, found.type);
         return true;
     }
     buf_open(&b, r->arena->alloc);

@@ -65,12 +65,12 @@ static const struct kv_version *advance_levels(struct scan_cursor *levels, size_
     return nearest;
 }
 
-enum err change_merge_join_key_ranges(const struct kv *kv, const struct change_walk *a,
-                                      const struct change_walk *b, struct arena *arena,
-                                      void (*each)(void *context, struct span rest,
-                                                   const struct kv_version *x,
-                                                   const struct kv_version *y),
-                                      void *context)
+enum err config_walk_two_key_ranges_in_order(const struct kv *kv, const struct change_walk *a,
+                                             const struct change_walk *b, struct arena *arena,
+                                             void (*each)(void *context, struct span rest,
+                                                          const struct kv_version *x,
+                                                          const struct kv_version *y),
+                                             void *context)
 {
     struct scan_cursor *sides = ARENA_ARRAY(arena, struct scan_cursor, a->n + b->n);
     for (size_t i = 0; i < a->n; i++)
@@ -110,7 +110,7 @@ static void undo(struct rollback_context *u, struct span key, const struct kv_ve
 {
     bool same = was == is ||
                 (was && is && was->type == is->type && span_equal(kv_value(was), kv_value(is)));
-    if (same && !(was && change_ends_rollout(u->c, key, kv_value(was), u->arena)))
+    if (same && !(was && change_would_end_active_rollout(u->c, key, kv_value(was), u->arena)))
         return;
     struct change *x = change_set_add_item(u->c, u->arena);
     x->key = arena_copy(u->arena, key);
@@ -223,7 +223,7 @@ enum err change_set_plan_rollback(struct change_set *c, const struct kv *kv, str
     for (size_t i = 0; i < c->n_scopes && e == ERR_OK; i++) {
         struct change_walk then = { { c->scopes[i] }, 1, c->revision };
         struct change_walk now = { { c->scopes[i] }, 1, 0 };
-        e = change_merge_join_key_ranges(kv, &then, &now, arena, undo_each, &u);
+        e = config_walk_two_key_ranges_in_order(kv, &then, &now, arena, undo_each, &u);
     }
     return e;
 }

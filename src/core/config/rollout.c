@@ -69,7 +69,7 @@ static enum err authorize_write(const struct change_set *c, bool draft, struct a
 enum err rollout_authorize_view(const struct rollout *r, const struct config_callbacks *world,
                                 struct arena *arena)
 {
-    return draft_authorize_read(items_of(r, world, arena), SPAN_NONE, arena);
+    return draft_authorize_read_of_all_keys(items_of(r, world, arena), SPAN_NONE, arena);
 }
 
 /* Any user who could make or approve at least one of the changes can stop the rollout. */
@@ -78,7 +78,7 @@ static enum err authorize_stop(const struct change_set *all, bool draft, struct 
     struct change_set one = *all;
     for (one.n = 1; one.items < all->items + all->n; one.items++)
         if (authorize_write(&one, false, arena) == ERR_OK ||
-            draft_authorize_review(&one, SPAN_NONE) == ERR_OK ||
+            draft_authorize_review_of_all_keys(&one, SPAN_NONE) == ERR_OK ||
             (draft && draft_authorize_publish(&one) == ERR_OK))
             return ERR_OK;
     return ERR_PERMISSION_DENIED;
@@ -102,7 +102,7 @@ static bool load_values(const struct rollout *r, struct change_set *c, const str
 /* True if the caller may skip stages of a rollout that a guard requires. That needs the approve
  * permission; write permission is not enough. */
 static bool may_skip_stages(const struct config_callbacks *world,
-                            const struct guard_demands *demands)
+                            const struct guard_requirements *demands)
 {
     for (size_t i = 0; i < demands->keys.n; i++)
         if (!draft_may_approve_key(world, demands->keys.items[i].key))
@@ -110,22 +110,23 @@ static bool may_skip_stages(const struct config_callbacks *world,
     return true;
 }
 
-static struct guard_demands find_rollout_demands(const struct rollout *r, struct change_set *c,
-                                                 const struct kv *kv, enum guard_demand demand,
-                                                 struct arena *arena)
+static struct guard_requirements find_rollout_demands(const struct rollout *r, struct change_set *c,
+                                                      const struct kv *kv,
+                                                      enum guard_requirement_kind demand,
+                                                      struct arena *arena)
 {
     return load_values(r, c, kv, arena) ? guard_find_demands(c, kv, demand, arena)
-                                        : (struct guard_demands){ .keys = *c };
+                                        : (struct guard_requirements){ .keys = *c };
 }
 
-bool rollout_caller_may_bypass(const struct rollout *r, struct span key,
-                               const struct config_callbacks *world, const struct kv *kv,
-                               struct arena *arena)
+bool rollout_may_be_bypassed_by_caller(const struct rollout *r, struct span key,
+                                       const struct config_callbacks *world, const struct kv *kv,
+                                       struct arena *arena)
 {
     struct change_set *c = items_of(r, world, arena);
     c->items += rollout_plan_find_change(&r->plan, key) - r->plan.changes;
     c->n = c->cap = 1;
-    struct guard_demands demands = find_rollout_demands(r, c, kv, GUARD_ROLLOUT, arena);
+    struct guard_requirements demands = find_rollout_demands(r, c, kv, GUARD_ROLLOUT, arena);
     return !demands.guarded || may_skip_stages(world, &demands);
 }
 
@@ -135,14 +136,14 @@ const struct rollout *rollout_drop_unauthorized_approvals(const struct rollout *
 {
     if (!r->state.n_approvals || r->state.phase >= ROLLOUT_DONE)
         return r;
-    struct guard_demands demands =
+    struct guard_requirements demands =
         find_rollout_demands(r, items_of(r, world, arena), kv, GUARD_APPROVALS_OR_ROLLOUT, arena);
     struct rollout *copy = ARENA_NEW(arena, struct rollout);
     *copy = *r;
     copy->state.n_approvals = 0;
     for (size_t i = 0; i < r->state.n_approvals; i++) {
         struct span by = r->state.approvals[i]; /* empty if authentication was disabled */
-        if (!by.len || draft_authorize_review(&demands.keys, by) == ERR_OK)
+        if (!by.len || draft_authorize_review_of_all_keys(&demands.keys, by) == ERR_OK)
             copy->state.approvals[copy->state.n_approvals++] = by;
     }
     return copy;
@@ -162,8 +163,9 @@ enum err rollout_authorize_command(const struct rollout *r, enum rollout_verb ve
     /* Choose the guards that decide who may run this command. For ROLLOUT_NEXT, which skips to the
      * next wave, only guards that require a rollout count. For other commands, guards that require
      * approvals count too. */
-    enum guard_demand demand = verb == ROLLOUT_NEXT ? GUARD_ROLLOUT : GUARD_APPROVALS_OR_ROLLOUT;
-    struct guard_demands demands = find_rollout_demands(r, c, kv, demand, arena);
+    enum guard_requirement_kind demand =
+        verb == ROLLOUT_NEXT ? GUARD_ROLLOUT : GUARD_APPROVALS_OR_ROLLOUT;
+    struct guard_requirements demands = find_rollout_demands(r, c, kv, demand, arena);
     *detail = NULL;
     if (verb == ROLLOUT_PAUSE || verb == ROLLOUT_ABORT)
         return authorize_stop(c, r->plan.draft > 0, arena) == ERR_OK
@@ -176,7 +178,7 @@ enum err rollout_authorize_command(const struct rollout *r, enum rollout_verb ve
     if (demands.over && (verb == ROLLOUT_APPROVE || verb == ROLLOUT_NEXT))
         return ERR_REFERENCE_LIMIT;
     if (verb == ROLLOUT_APPROVE)
-        return explain_denial(draft_authorize_review(&demands.keys, SPAN_NONE),
+        return explain_denial(draft_authorize_review_of_all_keys(&demands.keys, SPAN_NONE),
                               "permission denied: approving a wave needs the verb approve on the "
                               "rollout's keys, in every guarded environment that reads them",
                               detail);
@@ -224,7 +226,8 @@ static bool read_items(struct rollout_start *s, const struct kv *kv, struct aren
     } else {
         change_set_parse_items(c, arena);
     }
-    enum err e = c->n_faults && !s->draft ? ERR_OK : draft_authorize_read(c, SPAN_NONE, arena);
+    enum err e =
+        c->n_faults && !s->draft ? ERR_OK : draft_authorize_read_of_all_keys(c, SPAN_NONE, arena);
     if (e == ERR_OK && !c->n_faults)
         e = authorize_write(c, s->draft > 0, arena);
     if (e != ERR_OK)
@@ -232,7 +235,7 @@ static bool read_items(struct rollout_start *s, const struct kv *kv, struct aren
     change_set_drop_noops(c, kv, arena);
     if (!c->n && !c->n_faults)
         return refuse(out, ERR_ROLLOUT_INVALID, "it would change nothing");
-    change_build_txn(c, arena, out);
+    change_set_build_txn(c, arena, out);
     return out->kind == OUTCOME_WRITES;
 }
 
@@ -292,8 +295,8 @@ static size_t count_leading_waves(const struct rollout_plan *p)
 static const char *check_staged(const struct rollout_plan *p, bool wave_limits)
 {
     size_t flags_from = count_leading_waves(p);
-    if ((p->n_waves && !guard_wave_has_limited_exposure(p->waves)) ||
-        (flags_from < p->n_waves && !guard_wave_has_limited_exposure(&p->waves[flags_from])))
+    if ((p->n_waves && !guard_is_rollout_wave_small_enough(p->waves)) ||
+        (flags_from < p->n_waves && !guard_is_rollout_wave_small_enough(&p->waves[flags_from])))
         return "a guard requires a rollout in stages: begin with a wave of at most 50%, or have a "
                "user with the verb approve start it";
     /* If the plan lists "reporters", a wave's hash range is sized by counting only those users'
@@ -336,7 +339,7 @@ static bool plan_settings(struct rollout_start *s, const struct kv *kv, struct a
     why = p->guarded && !fixed ? check_staged(p, s->wave_limits) : NULL;
     if (!why)
         return true;
-    struct guard_demands demands = guard_find_demands(s->set, kv, GUARD_ROLLOUT, arena);
+    struct guard_requirements demands = guard_find_demands(s->set, kv, GUARD_ROLLOUT, arena);
     return (!demands.over && may_skip_stages(s->set->world, &demands)) ||
            refuse(out, ERR_GUARD_ROLLOUT, why);
 }
@@ -363,7 +366,7 @@ static void set_start_compares(struct change_set *c, const struct kv *kv, struct
 {
     struct kv_compare *compares = ARENA_ARRAY(arena, struct kv_compare, c->n_guards + 2);
     memcpy(compares, c->guards, c->n_guards * sizeof(*compares));
-    compares[c->n_guards + 1] = config_build_unchanged_compare(kv, KEYS_ENV);
+    compares[c->n_guards + 1] = config_build_prefix_unchanged_compare(kv, KEYS_ENV);
     compares[c->n_guards] = (struct kv_compare){ .key = keys_prefix(KEYS_ROLLOUT_STATE),
                                                  .range_end = keys_prefix_end(KEYS_ROLLOUT_STATE),
                                                  .target = KV_IF_CREATE,
@@ -507,13 +510,13 @@ static const char *check_mixes(const struct rollout_start *s, const struct kv *k
     struct rollout_state largest = { .n_waves = p->n_waves - 1 };
     struct span *mixes = arena_zero(arena, p->n_changes * sizeof(*mixes));
     size_t bytes = 0;
-    for (size_t i = 0; i < p->n_changes && rollout_flag_waves_started(p, &largest); i++) {
+    for (size_t i = 0; i < p->n_changes && rollout_has_started_flag_waves(p, &largest); i++) {
         const struct change *x = &s->set->items[i];
         struct span mix;
         if (!p->changes[i].flag)
             continue;
-        const char *why =
-            rollout_merge_flag_versions(p, &largest, kv_value(x->before), x->value, arena, &mix);
+        const char *why = rollout_combine_old_and_new_flag(p, &largest, kv_value(x->before),
+                                                           x->value, arena, &mix);
         if (why)
             return key_error_message(x->key, why, arena);
         mixes[i] = mix;
@@ -579,7 +582,7 @@ static const char *build_final_txn(const struct rollout *r, struct change_set *c
     struct kv_txn guards;
     c->log = r->plan.change_log;
     change_set_drop_noops(c, kv, arena);
-    change_build_txn(c, arena, &out);
+    change_set_build_txn(c, arena, &out);
     if (out.kind != OUTCOME_WRITES)
         return "it cannot be written as one transaction";
     *txn = c->txn;
@@ -603,13 +606,15 @@ static bool has_gate(const struct rollout_plan *p, const struct rollout_gate *g)
  * clients, even if the plan omits it. A plan with the default waves requires two. */
 static size_t required_waves(const struct rollout_plan *p)
 {
-    return p->n_waves ? p->n_waves + !rollout_wave_covers_all(&p->waves[p->n_waves - 1]) : 2;
+    return p->n_waves
+               ? p->n_waves + !rollout_wave_has_no_targeting_limits(&p->waves[p->n_waves - 1])
+               : 2;
 }
 
 static const char *check_reached_plans(const struct rollout *r, const struct change_set *c,
                                        const struct kv *kv, struct arena *arena)
 {
-    struct guard_demands demands = guard_find_demands(c, kv, GUARD_ROLLOUT, arena);
+    struct guard_requirements demands = guard_find_demands(c, kv, GUARD_ROLLOUT, arena);
     if (!demands.guarded)
         return NULL;
     struct rollout_plan *wanted = ARENA_NEW(arena, struct rollout_plan);
@@ -642,7 +647,7 @@ static const char *check_reached_guards(const struct rollout *r, const struct ch
                                         const struct kv *kv, struct arena *arena)
 {
     const struct draft_event *given[DRAFT_EVENTS_MAX];
-    struct guard_demands demands = guard_find_demands(c, kv, GUARD_APPROVALS, arena);
+    struct guard_requirements demands = guard_find_demands(c, kv, GUARD_APPROVALS, arena);
     struct draft d;
     if (demands.over)
         return IMPACT_OVER_MESSAGE;
@@ -694,9 +699,9 @@ static const char *add_mixes(const struct rollout *r, const struct rollout_state
         struct span key = r->plan.changes[i].key, mix;
         if (!r->plan.changes[i].flag)
             continue;
-        const char *why =
-            rollout_merge_flag_versions(&r->plan, next, kv_value(kv_get(kv, key, 0)),
-                                        kv_value(staged_value(r, key, kv, arena)), arena, &mix);
+        const char *why = rollout_combine_old_and_new_flag(
+            &r->plan, next, kv_value(kv_get(kv, key, 0)), kv_value(staged_value(r, key, kv, arena)),
+            arena, &mix);
         if (why)
             return key_error_message(key, why, arena);
         ops[txn->n_success++] = put_op(staged_key(r->id, true, key, arena), mix, KV_JSON);
@@ -721,8 +726,8 @@ const char *rollout_build_step_txn(const struct rollout *r, const struct rollout
         /* Fail the transaction if a guard or schema changes before it commits. The rollout's final
          * write (`done`) gets such compares when it is validated. */
         if (!done) {
-            c->guards[c->n_guards++] = config_build_unchanged_compare(kv, KEYS_GUARD);
-            c->guards[c->n_guards++] = config_build_unchanged_compare(kv, KEYS_SCHEMA);
+            c->guards[c->n_guards++] = config_build_prefix_unchanged_compare(kv, KEYS_GUARD);
+            c->guards[c->n_guards++] = config_build_prefix_unchanged_compare(kv, KEYS_SCHEMA);
         }
     }
     c->ops[c->n_ops++] = state_op(r->id, next, arena);
@@ -737,8 +742,9 @@ const char *rollout_build_step_txn(const struct rollout *r, const struct rollout
     if (done)
         return build_final_txn(r, c, kv, arena, out);
     *out = (struct kv_txn){ c->guards, c->ops, NULL, c->n_guards, c->n_ops, 0 };
-    return opens && rollout_flag_waves_started(&r->plan, next) ? add_mixes(r, next, kv, arena, out)
-                                                               : NULL;
+    return opens && rollout_has_started_flag_waves(&r->plan, next)
+               ? add_mixes(r, next, kv, arena, out)
+               : NULL;
 }
 
 void rollout_build_discard_txn(const struct rollout *r, struct arena *arena, struct kv_txn *txn)
@@ -756,7 +762,7 @@ bool rollout_build_prune_txn(const struct kv *kv, size_t keep, struct arena *are
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, 2 * PRUNE_MAX);
     size_t n = 0, ended = 0;
     for (size_t i = all.n; i-- > 0 && n < 2 * PRUNE_MAX;) {
-        if (!rollout_state_text_is_final(kv_value(all.items[i])) || ++ended <= keep)
+        if (!rollout_encoded_state_is_finished(kv_value(all.items[i])) || ++ended <= keep)
             continue;
         ops[n++] = (struct kv_op){ .type = KV_OP_DELETE, .del = { .key = kv_key(all.items[i]) } };
         ops[n++] = delete_op(rollout_id_from_state_key(all.items[i]), "", "0", arena);

@@ -44,9 +44,9 @@ bool rollout_build_prune_txn(const struct kv *kv, size_t keep, struct arena *are
 
 /* True if the guards that require the rollout let the caller bypass it by writing `key` with
  * now=true. The guards apply even if the write does not change the stored value. */
-bool rollout_caller_may_bypass(const struct rollout *r, struct span key,
-                               const struct config_callbacks *world, const struct kv *kv,
-                               struct arena *arena);
+bool rollout_may_be_bypassed_by_caller(const struct rollout *r, struct span key,
+                                       const struct config_callbacks *world, const struct kv *kv,
+                                       struct arena *arena);
 
 /* Check that the caller may view a rollout, or run a command on it. Both return the authorization
  * errors of machine_permits. *detail names the missing permission, or is NULL. */

@@ -2,7 +2,7 @@
 #include "base/check.h"
 #include "core/config/config_int.h"
 
-bool config_rule_walk_next_name(struct rule_walk *w)
+bool config_next_schema_or_guard_name_for_key(struct rule_walk *w)
 {
     if (!w->begun) {
         w->begun = true;
@@ -20,7 +20,8 @@ bool config_rule_walk_next_name(struct rule_walk *w)
     return true;
 }
 
-struct span config_rule_key(enum keys_name kind, struct span name, struct arena *arena)
+struct span config_build_schema_or_guard_key(enum keys_name kind, struct span name,
+                                             struct arena *arena)
 {
     struct span root = keys_prefix(kind);
     uint8_t *p = arena_alloc(arena, root.len + name.len);
@@ -33,7 +34,7 @@ struct span config_rule_key(enum keys_name kind, struct span name, struct arena 
 const struct kv_version *config_rule_find(const struct kv *kv, enum keys_name kind,
                                           struct span name, struct arena *arena)
 {
-    return kv_get(kv, config_rule_key(kind, name, arena), 0);
+    return kv_get(kv, config_build_schema_or_guard_key(kind, name, arena), 0);
 }
 
 int64_t config_rule_count(const struct kv *kv, enum keys_name kind, struct arena *arena)
@@ -46,7 +47,7 @@ int64_t config_rule_count(const struct kv *kv, enum keys_name kind, struct arena
     return r.count;
 }
 
-struct kv_compare config_build_unchanged_compare(const struct kv *kv, enum keys_name keys)
+struct kv_compare config_build_prefix_unchanged_compare(const struct kv *kv, enum keys_name keys)
 {
     return (struct kv_compare){ .key = keys_prefix(keys),
                                 .range_end = keys_prefix_end(keys),

@@ -18,7 +18,7 @@ TEST(rule_walks_names_from_the_key_to_the_empty_one)
         struct rule_walk w = { .key = span_text(table[i].key) };
         struct buf b;
         buf_open(&b, &heap);
-        while (config_rule_walk_next_name(&w)) {
+        while (config_next_schema_or_guard_name_for_key(&w)) {
             buf_u8(&b, '[');
             buf_span(&b, w.name);
             buf_u8(&b, ']');

@@ -55,7 +55,7 @@ static enum err read_config(struct search *s, const struct impact_value *v, enum
     for (size_t i = 0; i < levels; i++) {
         struct span key = config_build_store_key(r.arena, chain[i], v->name);
         const struct kv_version *stored = kv_get(m->kv, key, 0);
-        const struct kv_version *served = rollout_select_version(&view, key, stored);
+        const struct kv_version *served = rollout_select_key_version_for_client(&view, key, stored);
         bool written;
         bool found = config_lookup_after_txn(m->kv, r.txn, r.seen, key, 0, &written, out);
         on_lookup(s, key);
@@ -119,7 +119,7 @@ void impact_for_each_rollout_config(struct impact *write, struct impact *all,
     /* A value that is being rolled out may refer to a written key. Such references are not indexed,
      * so `all` can miss affected configs. In that case, also visit every config that each rollout
      * affects. */
-    bool more = impact_is_referenced_by_rollouts(all);
+    bool more = impact_may_affect_rollout_values(all);
     for (size_t i = 0; more && i < s.rollouts->n && !write->over; i++) {
         struct kv_txn txn;
         struct impact m = {

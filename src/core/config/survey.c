@@ -25,7 +25,7 @@ struct surveyor {
     uint64_t steps;
     const struct rollout_view *view; /* set while a rollout's values are checked */
     bool over;                       /* a limit was reached */
-    struct schema_survey *out;
+    struct schema_validation_result *out;
 };
 
 static bool may_read(struct surveyor *s, const struct kv_range *range)
@@ -37,7 +37,7 @@ static bool may_read(struct surveyor *s, const struct kv_range *range)
 }
 
 /* Returns true if the value violates the schema, and then completes *f. */
-static bool find_violation(struct surveyor *s, struct found value, struct config_fault *f)
+static bool find_violation(struct surveyor *s, struct found value, struct config_error *f)
 {
     struct jdoc_fault fault = { .why = "it is too large" };
     struct jdoc *tree;
@@ -73,7 +73,7 @@ static void survey_value(struct surveyor *s, const struct kv_version *v, struct 
                          struct span key)
 {
     struct resolving r = { .world = s->world, .kv = s->kv, .arena = &s->scratch, .view = s->view };
-    struct config_fault f = { .environment = environment, .key = key };
+    struct config_error f = { .environment = environment, .key = key };
     struct found value = { kv_value(v), v->type };
     s->over = s->over || s->visits++ == SURVEY_VALUES_MAX || s->bytes > SURVEY_BYTES_MAX ||
               s->work > IMPACT_WORK_MAX;
@@ -141,7 +141,7 @@ static void survey_rollouts(struct surveyor *s, const struct rollout_set *runnin
         const struct rollout_plan *p = &running->items[i]->plan;
         view.in = UINT64_C(1) << i;
         for (const struct rollout_change *x = p->changes; x < p->changes + p->n_changes; x++) {
-            const struct kv_version *v = rollout_select_version(&view, x->key, NULL);
+            const struct kv_version *v = rollout_select_key_version_for_client(&view, x->key, NULL);
             struct span environment, key;
             rollout_split_key(arena_copy(s->arena, x->key), &environment, &key);
             if (v && !x->flag &&
@@ -169,14 +169,14 @@ static void load_declared(struct surveyor *s)
 
 void schema_validate_existing_configs(const struct config_callbacks *world, const struct kv *kv,
                                       struct span name, struct span text, struct arena *arena,
-                                      struct schema_survey *out)
+                                      struct schema_validation_result *out)
 {
     struct schema *schema = schemas_compile_uncached(world->schemas, text);
     struct surveyor s = {
         .world = world, .kv = kv, .schema = schema, .name = name, .arena = arena, .out = out
     };
     struct span environment, from = SPAN_NONE;
-    *out = (struct schema_survey){ .complete = true };
+    *out = (struct schema_validation_result){ .complete = true };
     if (!schema)
         return;
     arena_open(&s.scratch, arena->alloc);

@@ -123,7 +123,7 @@ bool config_value_is_text(struct span value, uint8_t type)
     return type == KV_STRING || (type == KV_BYTES && utf8_valid(value));
 }
 
-void config_write_bare_value(struct jsonw *w, struct span value, uint8_t type)
+void config_write_value_without_type(struct jsonw *w, struct span value, uint8_t type)
 {
     if (config_value_is_text(value, type)) {
         jsonw_text(w, value);
@@ -142,7 +142,7 @@ void config_write_value_and_type(struct jsonw *w, struct span value, uint8_t typ
 {
     CHECK(type < KV_TYPE_COUNT);
     jsonw_name(w, "value");
-    config_write_bare_value(w, value, type);
+    config_write_value_without_type(w, value, type);
     jsonw_put_text(w, "type",
                    config_value_is_text(value, type) ? SPAN("string")
                                                      : span_text(type_names[type]));

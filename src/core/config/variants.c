@@ -20,7 +20,7 @@ struct rule_scope {
     } levels[ENVIRONMENT_LEVELS_MAX];
 };
 
-struct variant_check {
+struct variant_checker {
     const struct config_callbacks *world;
     const struct kv *kv;
     struct rule_scope before, after;
@@ -29,7 +29,7 @@ struct variant_check {
 };
 
 struct search {
-    struct variant_check *check;
+    struct variant_checker *check;
     /* The shared rules in which $ref is looked up. If NULL, every $ref is assumed to return an
      * undefined variant. */
     struct rule_scope *scope;
@@ -57,7 +57,7 @@ static bool lookup(const struct kv *kv, const struct kv_txn *txn, struct span ke
     return there;
 }
 
-static void scope_load(struct variant_check *c, struct rule_scope *s, struct span environment)
+static void scope_load(struct variant_checker *c, struct rule_scope *s, struct span environment)
 {
     struct span chain[ENVIRONMENT_LEVELS_MAX], text;
     if (span_equal(s->environment, environment))
@@ -87,7 +87,7 @@ static bool search_rule(struct search *s, const struct fval *rule, bool truthy, 
 
 static bool search_shared(struct search *s, struct span name, bool truthy, int depth)
 {
-    struct variant_check *c = s->check;
+    struct variant_checker *c = s->check;
     if (!s->scope)
         return true;
     if (c->work > VARIANT_WORK_MAX)
@@ -163,7 +163,7 @@ struct verdict {
     struct span missing;
 };
 
-static bool is_broken(struct variant_check *c, struct rule_scope *scope, struct span environment,
+static bool is_broken(struct variant_checker *c, struct rule_scope *scope, struct span environment,
                       struct span definition, struct arena *arena, struct verdict *out)
 {
     struct fval all;
@@ -195,7 +195,7 @@ static bool find_definition(const struct kv *kv, const struct kv_txn *txn, struc
 
 /* True if the write makes the flag name a missing variant. An existing error is tolerated while the
  * rule is unchanged, so that the flag can still be switched off and on. */
-static bool becomes_broken(struct variant_check *c, struct span environment, struct span name,
+static bool becomes_broken(struct variant_checker *c, struct span environment, struct span name,
                            struct span definition, struct arena *arena, struct span *missing)
 {
     struct verdict now, old;
@@ -212,7 +212,7 @@ static bool becomes_broken(struct variant_check *c, struct span environment, str
 
 /* False if the shared rules cannot return a variant name, so that the flags need not be searched.
  * Most shared rules are only conditions. */
-static bool may_name_variants(struct variant_check *c, struct span flagset, struct arena *arena)
+static bool may_name_variants(struct variant_checker *c, struct span flagset, struct arena *arena)
 {
     struct fval rules = field_of(flagset, "$evaluators", arena);
     struct search s = { .check = c };
@@ -222,7 +222,7 @@ static bool may_name_variants(struct variant_check *c, struct span flagset, stru
     return false;
 }
 
-static bool inherits(const struct variant_check *c, struct span heir, struct span ancestor,
+static bool inherits(const struct variant_checker *c, struct span heir, struct span ancestor,
                      struct arena *arena)
 {
     struct span chain[ENVIRONMENT_LEVELS_MAX];
@@ -235,8 +235,8 @@ static bool inherits(const struct variant_check *c, struct span heir, struct spa
 
 /* True if the write to the shared rules of the environment `written` makes the stored flag `v` name
  * a variant that the flag does not define. */
-static bool breaks_flag(struct variant_check *c, struct span written, const struct kv_version *v,
-                        struct arena *scratch, struct arena *arena, struct config_fault *out)
+static bool breaks_flag(struct variant_checker *c, struct span written, const struct kv_version *v,
+                        struct arena *scratch, struct arena *arena, struct config_error *out)
 {
     struct request read = { .type = REQUEST_RANGE, .range = { .key = kv_key(v) } };
     struct span environment, name, definition, missing;
@@ -256,7 +256,7 @@ static bool breaks_flag(struct variant_check *c, struct span written, const stru
         environment = written;
         name = SPAN("(not readable)");
     }
-    *out = (struct config_fault){ .pointer = SPAN("/$evaluators") };
+    *out = (struct config_error){ .pointer = SPAN("/$evaluators") };
     out->message =
         arena_format_span(arena,
                           "a shared rule gives the variant \"%.*s\" to flag %.*s in %.*s, "
@@ -265,8 +265,8 @@ static bool breaks_flag(struct variant_check *c, struct span written, const stru
     return true;
 }
 
-static bool breaks_any_flag(struct variant_check *c, struct span written, struct arena *pages,
-                            struct arena *arena, struct config_fault *out)
+static bool breaks_any_flag(struct variant_checker *c, struct span written, struct arena *pages,
+                            struct arena *arena, struct config_error *out)
 {
     struct kv_page page = { .next = keys_prefix(KEYS_FLAG) };
     struct arena scratch;
@@ -285,17 +285,18 @@ static bool breaks_any_flag(struct variant_check *c, struct span written, struct
 
 /* ---- for the validator ---- */
 
-struct variant_check *variant_check_open(const struct config_callbacks *world, const struct kv *kv,
-                                         const struct kv_txn *txn, struct arena *arena)
+struct variant_checker *variant_checker_open(const struct config_callbacks *world,
+                                             const struct kv *kv, const struct kv_txn *txn,
+                                             struct arena *arena)
 {
-    struct variant_check *c = ARENA_NEW(arena, struct variant_check);
-    *c = (struct variant_check){ .world = world, .kv = kv, .after.txn = txn };
+    struct variant_checker *c = ARENA_NEW(arena, struct variant_checker);
+    *c = (struct variant_checker){ .world = world, .kv = kv, .after.txn = txn };
     arena_open(&c->before.arena, arena->alloc);
     arena_open(&c->after.arena, arena->alloc);
     return c;
 }
 
-void variant_check_close(struct variant_check *c)
+void variant_checker_close(struct variant_checker *c)
 {
     arena_close(&c->before.arena);
     arena_close(&c->after.arena);
@@ -304,15 +305,16 @@ void variant_check_close(struct variant_check *c)
 bool flag_uses_undefined_variant(const struct kv *kv, struct span environment,
                                  struct span definition, struct arena *arena)
 {
-    struct variant_check *c = variant_check_open(NULL, kv, NULL, arena);
+    struct variant_checker *c = variant_checker_open(NULL, kv, NULL, arena);
     struct verdict verdict;
     bool broken = is_broken(c, &c->after, environment, definition, arena, &verdict);
-    variant_check_close(c);
+    variant_checker_close(c);
     return broken;
 }
 
-bool variant_check_find_error(struct variant_check *c, const struct kv_put *put,
-                              struct arena *scratch, struct arena *arena, struct config_fault *out)
+bool variant_checker_find_undefined_variant(struct variant_checker *c, const struct kv_put *put,
+                                            struct arena *scratch, struct arena *arena,
+                                            struct config_error *out)
 {
     enum link_kind kind;
     struct span environment, name, missing;
@@ -323,7 +325,7 @@ bool variant_check_find_error(struct variant_check *c, const struct kv_put *put,
                breaks_any_flag(c, environment, scratch, arena, out);
     if (kind != LINK_FLAG || !becomes_broken(c, environment, name, put->value, scratch, &missing))
         return false;
-    *out = (struct config_fault){ .environment = environment,
+    *out = (struct config_error){ .environment = environment,
                                   .key = name,
                                   .pointer = SPAN("/targeting") };
     out->message = arena_format_span(arena,

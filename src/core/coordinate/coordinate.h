@@ -33,7 +33,7 @@ enum {
 
 /* ---- sessions ---- */
 
-struct coordinate_session {
+struct consul_session {
     struct span id, name, agent; /* agent is the host that the session belongs to */
     /* The user who created the session. If empty, any user with access to sessions may destroy
      * it. */
@@ -55,15 +55,15 @@ struct coordinate_session {
 bool consul_is_uuid(struct span id);
 /* Returns false if the session does not exist. */
 bool consul_session_get(const struct kv *kv, struct span id, struct arena *arena,
-                        struct coordinate_session *out);
+                        struct consul_session *out);
 bool consul_session_decode(const struct kv_version *v, struct arena *arena,
-                           struct coordinate_session *out);
+                           struct consul_session *out);
 struct span consul_session_store_key(struct span id, struct arena *arena);
-void consul_session_encode(const struct coordinate_session *s, struct buf *out);
+void consul_session_encode(const struct consul_session *s, struct buf *out);
 
 /* ---- keys ---- */
 
-struct coordinate_entry {
+struct consul_kv_entry {
     struct span key, value;
     uint64_t flags, lock_index;
     struct span session; /* the lock holder; empty if unlocked */
@@ -75,9 +75,9 @@ struct coordinate_entry {
 struct span consul_kv_build_store_key(struct span key, struct arena *arena);
 /* Returns false if the key does not exist. */
 bool consul_kv_get_entry(const struct kv *kv, struct span key, struct arena *arena,
-                         struct coordinate_entry *out);
-void consul_kv_read_entry(const struct kv *kv, const struct kv_version *v, struct arena *arena,
-                          struct coordinate_entry *out);
+                         struct consul_kv_entry *out);
+void consul_kv_entry_from_kv_version(const struct kv *kv, const struct kv_version *v,
+                                     struct arena *arena, struct consul_kv_entry *out);
 
 /* True if a deleted key has left metadata behind: flags, a lock, or a lock delay without a lease.
  * consul_kv_plan_txn ignores all of it except the delay, and consul_kv_plan_lock_release cleans it
@@ -86,7 +86,7 @@ bool consul_kv_meta_is_orphaned(const struct kv *kv, struct span key, struct are
 
 /* ---- transactions ---- */
 
-enum coordinate_verb {
+enum consul_kv_verb {
     COORDINATE_SET,
     COORDINATE_CAS, /* index must equal the key's modify index; 0 requires that the key is absent */
     COORDINATE_LOCK,   /* acquires the key's lock for a session, and sets the value */
@@ -104,16 +104,16 @@ enum coordinate_verb {
 };
 /* Parses a verb of Consul's transaction API, such as "set" or "check-index". Returns
  * COORDINATE_VERBS for an unknown verb. */
-enum coordinate_verb consul_kv_parse_txn_verb(struct span text);
+enum consul_kv_verb consul_kv_parse_txn_verb(struct span text);
 
-struct coordinate_op {
-    enum coordinate_verb verb;
+struct consul_kv_op {
+    enum consul_kv_verb verb;
     struct span key, value, session;
     uint64_t flags, index;
 };
 
 struct coordinate_result {
-    struct coordinate_entry entry;
+    struct consul_kv_entry entry;
     bool with_value;
     bool absent; /* get-or-empty found no key, so the indexes are 0 */
     /* True if this result comes from get-tree. Another write can delete such a key before the
@@ -128,7 +128,7 @@ struct coordinate_error {
     bool unknown_session; /* the operation failed because its session does not exist */
 };
 
-struct coordinate_plan {
+struct consul_kv_plan {
     struct kv_compare *compares;
     struct kv_op *ops; /* n_ops is 0 if nothing needs to change */
     size_t n_compares, n_ops;
@@ -146,7 +146,7 @@ size_t consul_kv_estimate_entry_bytes(struct span key, size_t value_bytes);
 
 /* charge is called with the total size of the results as they grow. An error from it aborts
  * planning. */
-struct coordinate_budget {
+struct consul_kv_budget {
     enum err (*charge)(void *context, size_t bytes);
     void *context;
 };
@@ -154,16 +154,16 @@ struct coordinate_budget {
 /* Translates Consul operations into the compares and writes of one store transaction, allocated in
  * the arena. now_ms is wall clock time, and budget may be NULL. Returns ERR_TOO_MANY_OPS if the
  * operations would write more keys than one transaction allows. */
-enum err consul_kv_plan_txn(const struct kv *kv, int64_t now_ms, const struct coordinate_op *ops,
-                            size_t n, const struct coordinate_budget *budget, struct arena *arena,
-                            struct coordinate_plan *out) MUST_CHECK;
+enum err consul_kv_plan_txn(const struct kv *kv, int64_t now_ms, const struct consul_kv_op *ops,
+                            size_t n, const struct consul_kv_budget *budget, struct arena *arena,
+                            struct consul_kv_plan *out) MUST_CHECK;
 
 /* Returns the plan's compares and writes as one store transaction. If there are more than
  * KV_OPS_MAX writes, they are grouped into nested transactions. */
-struct kv_txn consul_kv_plan_to_txn(const struct coordinate_plan *plan, struct arena *arena);
+struct kv_txn consul_kv_plan_to_txn(const struct consul_kv_plan *plan, struct arena *arena);
 /* Removes from the results of get-tree the keys that were deleted between building the transaction
  * and applying it. Call it right after the transaction was applied. */
-void consul_kv_omit_deleted_keys_in_result(struct coordinate_plan *plan, const struct kv *kv,
+void consul_kv_omit_deleted_keys_in_result(struct consul_kv_plan *plan, const struct kv *kv,
                                            const struct kv_txn_result *result, struct arena *arena);
 
 /* Builds the transaction that releases the lock on `key` after its session has ended. The write
@@ -173,8 +173,8 @@ void consul_kv_omit_deleted_keys_in_result(struct coordinate_plan *plan, const s
  * remain until the lock delay ends. Then *free_ms is set to that time, and the metadata is attached
  * to `lease`, which the caller must grant. */
 enum err consul_kv_plan_lock_release(const struct kv *kv, int64_t now_ms, struct span key,
-                                     int64_t lease, struct arena *arena,
-                                     struct coordinate_plan *out, int64_t *free_ms) MUST_CHECK;
+                                     int64_t lease, struct arena *arena, struct consul_kv_plan *out,
+                                     int64_t *free_ms) MUST_CHECK;
 /* Splits a key under COORDINATE_LOCKS into session ID and locked key. Returns false for any other
  * key. */
 bool consul_kv_parse_lock_key(struct span lock, struct span *session, struct span *key);

@@ -4,7 +4,7 @@
 #include "wire/jdoc/jdoc.h"
 
 /* A key's metadata, stored under COORDINATE_ABOUT. */
-struct coordinate_meta {
+struct consul_kv_meta {
     uint64_t flags, lock_index;
     struct span session; /* the lock holder, which may no longer exist */
     int64_t delay_ms;    /* the lock delay of the session that holds the lock */
@@ -14,6 +14,6 @@ struct coordinate_meta {
 struct span consul_kv_concat_key(const char *prefix, struct span a, struct span b,
                                  struct arena *arena);
 void consul_kv_meta_get(const struct kv *kv, struct span key, struct arena *arena,
-                        struct coordinate_meta *out);
-void consul_kv_meta_encode(const struct coordinate_meta *a, struct buf *out);
-bool consul_kv_meta_is_empty(const struct coordinate_meta *a);
+                        struct consul_kv_meta *out);
+void consul_kv_meta_encode(const struct consul_kv_meta *a, struct buf *out);
+bool consul_kv_meta_is_empty(const struct consul_kv_meta *a);

@@ -6,7 +6,7 @@ static struct {
     struct alloc heap;
     struct arena arena;
     struct kv *kv;
-    struct coordinate_plan plan;
+    struct consul_kv_plan plan;
     int64_t now_ms;
 } w;
 
@@ -32,11 +32,11 @@ static void write_ops(const struct kv_op *ops, size_t n)
 static void begin_session(const char *id, bool deletes, int64_t delay_ms)
 {
     struct buf b;
-    struct coordinate_session s = { .id = span_text(id),
-                                    .agent = SPAN("10.0.0.5"),
-                                    .deletes = deletes,
-                                    .lock_delay_ms = delay_ms,
-                                    .lease = 7 };
+    struct consul_session s = { .id = span_text(id),
+                                .agent = SPAN("10.0.0.5"),
+                                .deletes = deletes,
+                                .lock_delay_ms = delay_ms,
+                                .lease = 7 };
     buf_open(&b, &w.heap);
     consul_session_encode(&s, &b);
     struct kv_op op = {
@@ -71,7 +71,7 @@ static bool teardown(void)
 }
 
 /* Plans and applies the operations. Returns the error of the first failing operation, or "". */
-static const char *run(const struct coordinate_op *ops, size_t n)
+static const char *run(const struct consul_kv_op *ops, size_t n)
 {
     struct kv_txn txn;
     if (consul_kv_plan_txn(w.kv, w.now_ms, ops, n, NULL, &w.arena, &w.plan) != ERR_OK)
@@ -83,20 +83,20 @@ static const char *run(const struct coordinate_op *ops, size_t n)
     return w.plan.n_faults ? w.plan.faults[0].what : "";
 }
 
-static const char *run_one(enum coordinate_verb verb, const char *value, const char *session,
+static const char *run_one(enum consul_kv_verb verb, const char *value, const char *session,
                            uint64_t index)
 {
-    struct coordinate_op op = { .verb = verb,
-                                .key = SPAN("k"),
-                                .value = span_text(value),
-                                .session = span_text(session),
-                                .index = index };
+    struct consul_kv_op op = { .verb = verb,
+                               .key = SPAN("k"),
+                               .value = span_text(value),
+                               .session = span_text(session),
+                               .index = index };
     return run(&op, 1);
 }
 
-static struct coordinate_entry entry(const char *key)
+static struct consul_kv_entry entry(const char *key)
 {
-    struct coordinate_entry e = { .modified = -1 };
+    struct consul_kv_entry e = { .modified = -1 };
     (void)consul_kv_get_entry(w.kv, span_text(key), &w.arena, &e);
     return e;
 }
@@ -106,9 +106,9 @@ static struct coordinate_entry entry(const char *key)
 TEST(coordinate_keys_have_flags_and_indexes)
 {
     setup();
-    struct coordinate_op semaphore = { .key = SPAN("k"),
-                                       .value = SPAN("v"),
-                                       .flags = 0xe0f69a2baa414de0 };
+    struct consul_kv_op semaphore = { .key = SPAN("k"),
+                                      .value = SPAN("v"),
+                                      .flags = 0xe0f69a2baa414de0 };
     EXPECT_ERROR(run(&semaphore, 1), "");
     EXPECT(entry("k").flags == semaphore.flags && span_is(entry("k").value, "v"));
     EXPECT_ERROR(run(&semaphore, 1), ""); /* repeating the write changes nothing */
@@ -286,7 +286,7 @@ TEST(coordinate_lock_delay_can_exceed_a_minute)
 
 TEST(coordinate_lock_delay_survives_a_rewrite_of_the_key)
 {
-    static const enum coordinate_verb rewrites[] = { COORDINATE_SET, COORDINATE_LOCK };
+    static const enum consul_kv_verb rewrites[] = { COORDINATE_SET, COORDINATE_LOCK };
     for (size_t i = 0; i < sizeof(rewrites) / sizeof(rewrites[0]); i++) {
         setup();
         begin_session(A, true, 5000);
@@ -319,7 +319,7 @@ TEST(coordinate_raw_delete_ends_the_lock)
 TEST(coordinate_transactions_see_their_own_writes)
 {
     setup();
-    const struct coordinate_op ops[] = {
+    const struct consul_kv_op ops[] = {
         { .verb = COORDINATE_SET, .key = SPAN("d/a"), .value = SPAN("1") },
         { .verb = COORDINATE_SET, .key = SPAN("d/a"), .value = SPAN("2") },
         { .verb = COORDINATE_GET, .key = SPAN("d/a") },
@@ -331,7 +331,7 @@ TEST(coordinate_transactions_see_their_own_writes)
     EXPECT_ERROR(run(ops, 7), "");
     EXPECT(w.plan.n_told == 6 && span_is(w.plan.told[4].entry.key, "d/a"));
     EXPECT(span_is(entry("d/a").value, "2") && entry("d/b").modified == -1);
-    const struct coordinate_op fails[] = {
+    const struct consul_kv_op fails[] = {
         { .verb = COORDINATE_DELETE_TREE, .key = SPAN("d/") },
         { .verb = COORDINATE_GET, .key = SPAN("d/a") },
         { .verb = COORDINATE_CHECK_INDEX, .key = SPAN("e"), .index = 5 },
@@ -343,7 +343,7 @@ TEST(coordinate_transactions_see_their_own_writes)
     EXPECT(teardown());
 }
 
-static bool holds(const struct coordinate_plan *plan)
+static bool holds(const struct consul_kv_plan *plan)
 {
     struct kv_txn txn = consul_kv_plan_to_txn(plan, &w.arena);
     return kv_compares_hold(w.kv, &txn);
@@ -352,9 +352,9 @@ static bool holds(const struct coordinate_plan *plan)
 TEST(coordinate_plain_writes_conflict_only_with_locks_and_deletions)
 {
     setup();
-    struct coordinate_op set = { .verb = COORDINATE_SET, .key = SPAN("k"), .value = SPAN("mine") };
-    struct coordinate_op cas = { .verb = COORDINATE_CAS, .key = SPAN("k"), .value = SPAN("mine") };
-    struct coordinate_plan plain, conditional;
+    struct consul_kv_op set = { .verb = COORDINATE_SET, .key = SPAN("k"), .value = SPAN("mine") };
+    struct consul_kv_op cas = { .verb = COORDINATE_CAS, .key = SPAN("k"), .value = SPAN("mine") };
+    struct consul_kv_plan plain, conditional;
     EXPECT_ERROR(run_one(COORDINATE_SET, "1", "", 0), "");
     cas.index = (uint64_t)entry("k").modified;
     EXPECT(consul_kv_plan_txn(w.kv, w.now_ms, &set, 1, NULL, &w.arena, &plain) == ERR_OK);
@@ -372,11 +372,11 @@ TEST(coordinate_plain_writes_conflict_only_with_locks_and_deletions)
 TEST(coordinate_get_tree_omits_a_key_deleted_before_the_commit)
 {
     setup();
-    const struct coordinate_op take[] = { { .verb = COORDINATE_GET_TREE },
-                                          { .verb = COORDINATE_DELETE_TREE } };
-    const struct coordinate_op other = { .verb = COORDINATE_SET, .key = SPAN("other") };
+    const struct consul_kv_op take[] = { { .verb = COORDINATE_GET_TREE },
+                                         { .verb = COORDINATE_DELETE_TREE } };
+    const struct consul_kv_op other = { .verb = COORDINATE_SET, .key = SPAN("other") };
     struct kv_op_result deleted = { .type = KV_OP_DELETE, .del = { .deleted = 1 } };
-    struct coordinate_plan plan;
+    struct consul_kv_plan plan;
     EXPECT_ERROR(run_one(COORDINATE_SET, "1", "", 0), "");
     EXPECT_ERROR(run(&other, 1), "");
     EXPECT(consul_kv_plan_txn(w.kv, w.now_ms, take, 2, NULL, &w.arena, &plan) == ERR_OK);
@@ -393,11 +393,11 @@ TEST(coordinate_deletes_overlapping_trees_once)
 {
     setup();
     const char *const prefixes[] = { "a/b/", "c/", "a/", "a/", "a/d/" };
-    struct coordinate_op ops[5];
-    struct coordinate_plan plan;
+    struct consul_kv_op ops[5];
+    struct consul_kv_plan plan;
     for (size_t i = 0; i < 5; i++)
         ops[i] =
-            (struct coordinate_op){ .verb = COORDINATE_DELETE_TREE, .key = span_text(prefixes[i]) };
+            (struct consul_kv_op){ .verb = COORDINATE_DELETE_TREE, .key = span_text(prefixes[i]) };
     EXPECT(consul_kv_plan_txn(w.kv, w.now_ms, ops, 5, NULL, &w.arena, &plan) == ERR_OK);
     /* Two prefixes remain; each needs one delete for keys and one for metadata. */
     EXPECT(plan.n_ops == 4);

@@ -28,8 +28,8 @@ enum {
 
 /* The working copy of a key, after the operations so far. */
 struct slot {
-    struct coordinate_entry entry;
-    struct coordinate_meta about;
+    struct consul_kv_entry entry;
+    struct consul_kv_meta about;
     const struct kv_version *was;
     struct span locked_by; /* the lock holder according to the store */
     int64_t lease;         /* the lease that the key is attached to */
@@ -47,9 +47,9 @@ struct slot {
 struct plan {
     const struct kv *kv;
     int64_t now_ms;
-    const struct coordinate_budget *budget;
+    const struct consul_kv_budget *budget;
     struct arena *arena;
-    struct coordinate_plan *out;
+    struct consul_kv_plan *out;
     struct slot *slots[COORDINATE_OPS_MAX + 1];
     size_t n_slots, n_trees, n_session_guards;
     struct span trees[COORDINATE_OPS_MAX];
@@ -105,7 +105,7 @@ static enum err add_result(struct plan *p, const struct coordinate_result *t)
         consul_kv_estimate_entry_bytes(t->entry.key, t->with_value ? t->entry.value.len : 0));
     if (e != ERR_OK)
         return e;
-    struct coordinate_plan *out = p->out;
+    struct consul_kv_plan *out = p->out;
     if (out->n_told == p->room) {
         size_t room = p->room ? 2 * p->room : 8;
         struct coordinate_result *more = ARENA_ARRAY(p->arena, struct coordinate_result, room);
@@ -131,8 +131,8 @@ static void remove_slot(struct slot *s)
     s->removed = true;
     s->there = s->outlives = false;
     s->lease = 0;
-    s->about = (struct coordinate_meta){ .flags = 0 };
-    s->entry = (struct coordinate_entry){ .key = s->entry.key };
+    s->about = (struct consul_kv_meta){ .flags = 0 };
+    s->entry = (struct consul_kv_entry){ .key = s->entry.key };
 }
 
 static struct slot *slot_of(struct plan *p, struct span key)
@@ -147,14 +147,14 @@ static struct slot *slot_of(struct plan *p, struct span key)
     s->swept = is_in_deleted_tree(p, key);
     s->there = s->was != NULL;
     if (s->there) {
-        consul_kv_read_entry(p->kv, s->was, p->arena, &s->entry);
+        consul_kv_entry_from_kv_version(p->kv, s->was, p->arena, &s->entry);
         s->lease = kv_lease(s->was);
     }
     s->entry.key = key;
     consul_kv_meta_get(p->kv, key, p->arena, &s->about);
     s->locked_by = s->about.session;
     if (!s->there && consul_kv_meta_is_orphaned(p->kv, key, p->arena)) {
-        s->about = (struct coordinate_meta){ .free_ms = s->about.free_ms };
+        s->about = (struct consul_kv_meta){ .free_ms = s->about.free_ms };
         s->orphaned = true;
     }
     s->outlives = s->lease && s->about.delay_ms >= DELAY_MS_MIN;
@@ -163,7 +163,7 @@ static struct slot *slot_of(struct plan *p, struct span key)
     return s;
 }
 
-static void write_slot(struct slot *s, const struct coordinate_op *op)
+static void write_slot(struct slot *s, const struct consul_kv_op *op)
 {
     bool same = s->there && s->entry.flags == op->flags && span_equal(s->entry.value, op->value);
     s->entry.value = op->value;
@@ -179,7 +179,7 @@ static void write_slot(struct slot *s, const struct coordinate_op *op)
 /* Releases the lock if its session is gone, and starts that session's lock delay. */
 static void release_stale_lock(struct plan *p, struct slot *s)
 {
-    struct coordinate_meta *a = &s->about;
+    struct consul_kv_meta *a = &s->about;
     if (!a->session.len || s->entry.session.len)
         return;
     if (a->delay_ms > 0)
@@ -193,7 +193,7 @@ static void release_stale_lock(struct plan *p, struct slot *s)
     s->entry.modified = 0;
 }
 
-static bool find_session(struct plan *p, struct span id, struct coordinate_session *out)
+static bool find_session(struct plan *p, struct span id, struct consul_session *out)
 {
     if (!id.len)
         return fail(p, "missing session");
@@ -204,9 +204,9 @@ static bool find_session(struct plan *p, struct span id, struct coordinate_sessi
     return false;
 }
 
-static bool lock(struct plan *p, struct slot *s, const struct coordinate_op *op)
+static bool lock(struct plan *p, struct slot *s, const struct consul_kv_op *op)
 {
-    struct coordinate_session session;
+    struct consul_session session;
     if (!find_session(p, op->session, &session))
         return false;
     bool ours = span_equal(s->entry.session, op->session);
@@ -227,7 +227,7 @@ static bool lock(struct plan *p, struct slot *s, const struct coordinate_op *op)
     return true;
 }
 
-static bool unlock(struct plan *p, struct slot *s, const struct coordinate_op *op)
+static bool unlock(struct plan *p, struct slot *s, const struct consul_kv_op *op)
 {
     if (!op->session.len)
         return fail(p, "missing session");
@@ -248,7 +248,7 @@ static bool unlock(struct plan *p, struct slot *s, const struct coordinate_op *o
 
 /* ---- operations ---- */
 
-static bool set(struct plan *p, struct slot *s, const struct coordinate_op *op)
+static bool set(struct plan *p, struct slot *s, const struct consul_kv_op *op)
 {
     (void)p;
     write_slot(s, op);
@@ -268,7 +268,7 @@ static bool has_index(const struct slot *s, uint64_t index)
     return s->entry.modified && (uint64_t)s->entry.modified == index;
 }
 
-static bool set_if(struct plan *p, struct slot *s, const struct coordinate_op *op)
+static bool set_if(struct plan *p, struct slot *s, const struct consul_kv_op *op)
 {
     bool fits = op->index ? has_index(s, op->index) : !s->there;
     if (!fits)
@@ -276,18 +276,18 @@ static bool set_if(struct plan *p, struct slot *s, const struct coordinate_op *o
     return set(p, s, op);
 }
 
-static bool get(struct plan *p, struct slot *s, const struct coordinate_op *op)
+static bool get(struct plan *p, struct slot *s, const struct consul_kv_op *op)
 {
     return s->there || fail(p, "key \"%.*s\" doesn't exist", SPAN_ARG(op->key));
 }
 
-static bool get_any(struct plan *p, struct slot *s, const struct coordinate_op *op)
+static bool get_any(struct plan *p, struct slot *s, const struct consul_kv_op *op)
 {
     (void)p, (void)s, (void)op;
     return true;
 }
 
-static bool check_index(struct plan *p, struct slot *s, const struct coordinate_op *op)
+static bool check_index(struct plan *p, struct slot *s, const struct consul_kv_op *op)
 {
     if (!s->there)
         return fail(p, "failed to check index, key \"%.*s\" doesn't exist", SPAN_ARG(op->key));
@@ -297,7 +297,7 @@ static bool check_index(struct plan *p, struct slot *s, const struct coordinate_
                 SPAN_ARG(op->key), (long long)index, (unsigned long long)op->index);
 }
 
-static bool check_session(struct plan *p, struct slot *s, const struct coordinate_op *op)
+static bool check_session(struct plan *p, struct slot *s, const struct consul_kv_op *op)
 {
     if (!s->there)
         return fail(p, "failed to check session, key \"%.*s\" doesn't exist", SPAN_ARG(op->key));
@@ -306,14 +306,14 @@ static bool check_session(struct plan *p, struct slot *s, const struct coordinat
                 SPAN_ARG(op->key), SPAN_ARG(s->entry.session), SPAN_ARG(op->session));
 }
 
-static bool check_none(struct plan *p, struct slot *s, const struct coordinate_op *op)
+static bool check_none(struct plan *p, struct slot *s, const struct consul_kv_op *op)
 {
     return !s->there || fail(p, "key \"%.*s\" exists", SPAN_ARG(op->key));
 }
 
 /* Deletes the key but keeps a running lock delay, because clients often delete a lock's key after
  * losing the lock. */
-static bool remove_key(struct plan *p, struct slot *s, const struct coordinate_op *op)
+static bool remove_key(struct plan *p, struct slot *s, const struct consul_kv_op *op)
 {
     (void)op;
     release_stale_lock(p, s);
@@ -324,7 +324,7 @@ static bool remove_key(struct plan *p, struct slot *s, const struct coordinate_o
     return true;
 }
 
-static bool remove_if(struct plan *p, struct slot *s, const struct coordinate_op *op)
+static bool remove_if(struct plan *p, struct slot *s, const struct consul_kv_op *op)
 {
     if (s->there && !has_index(s, op->index))
         return fail(p, "failed to delete key \"%.*s\", index is stale", SPAN_ARG(op->key));
@@ -335,7 +335,7 @@ enum result_kind { RESULT_NONE, RESULT_ENTRY, RESULT_VALUE };
 
 static const struct {
     const char *name;
-    bool (*run)(struct plan *p, struct slot *s, const struct coordinate_op *op);
+    bool (*run)(struct plan *p, struct slot *s, const struct consul_kv_op *op);
     enum result_kind told;
 } verbs[COORDINATE_VERBS] = {
     [COORDINATE_SET] = { "set", set, RESULT_ENTRY },
@@ -353,9 +353,9 @@ static const struct {
     [COORDINATE_DELETE_TREE] = { "delete-tree", NULL, RESULT_NONE },
 };
 
-enum coordinate_verb consul_kv_parse_txn_verb(struct span text)
+enum consul_kv_verb consul_kv_parse_txn_verb(struct span text)
 {
-    enum coordinate_verb v = 0;
+    enum consul_kv_verb v = 0;
     while (v < COORDINATE_VERBS && !span_is(text, verbs[v].name))
         v++;
     return v;
@@ -407,7 +407,7 @@ static enum err add_stored(struct plan *p, struct overlay *o, const struct kv_ve
     /* Skipped keys are charged to the budget too, because scanning them takes time. */
     if (is_in_deleted_tree(p, key))
         return charge(p, key, ENTRY_BYTES);
-    consul_kv_read_entry(p->kv, v, p->arena, &t.entry);
+    consul_kv_entry_from_kv_version(p->kv, v, p->arena, &t.entry);
     t.unguarded = true;
     return add_result(p, &t);
 }
@@ -470,7 +470,7 @@ static void delete_tree(struct plan *p, struct span prefix)
         }
 }
 
-static enum err run(struct plan *p, const struct coordinate_op *op)
+static enum err run(struct plan *p, const struct consul_kv_op *op)
 {
     if (op->verb == COORDINATE_GET_TREE)
         return get_tree(p, op->key);
@@ -564,7 +564,7 @@ static void guard_session(struct plan *p, struct span id)
 /* Updates the key under COORDINATE_LOCKS that marks the lock for release when the session ends. */
 static bool write_lock(struct plan *p, const struct slot *s)
 {
-    struct coordinate_session session;
+    struct consul_session session;
     struct span slash = SPAN("/"), key = s->entry.key;
     if (span_equal(s->locked_by, s->about.session))
         return true;
@@ -635,11 +635,11 @@ static void copy_results(struct plan *p)
 }
 
 static void plan_open(struct plan *p, const struct kv *kv, int64_t now_ms, size_t n_ops,
-                      struct arena *arena, struct coordinate_plan *out)
+                      struct arena *arena, struct consul_kv_plan *out)
 {
     *p = (struct plan){ .kv = kv, .now_ms = now_ms, .arena = arena, .out = out };
     p->ops_max = WRITES_PER_OP * n_ops;
-    *out = (struct coordinate_plan){ .n_ops = 0 };
+    *out = (struct consul_kv_plan){ .n_ops = 0 };
     out->compares = ARENA_ARRAY(arena, struct kv_compare, COMPARES_PER_OP * n_ops + 1);
     out->ops = ARENA_ARRAY(arena, struct kv_op, p->ops_max + 1);
     out->faults = p->faults = ARENA_ARRAY(arena, struct coordinate_error, COORDINATE_OPS_MAX);
@@ -662,9 +662,9 @@ static void keep_only_releases(struct plan *p)
     }
 }
 
-enum err consul_kv_plan_txn(const struct kv *kv, int64_t now_ms, const struct coordinate_op *ops,
-                            size_t n, const struct coordinate_budget *budget, struct arena *arena,
-                            struct coordinate_plan *out)
+enum err consul_kv_plan_txn(const struct kv *kv, int64_t now_ms, const struct consul_kv_op *ops,
+                            size_t n, const struct consul_kv_budget *budget, struct arena *arena,
+                            struct consul_kv_plan *out)
 {
     struct plan p;
     CHECK(n <= COORDINATE_OPS_MAX);
@@ -684,7 +684,7 @@ enum err consul_kv_plan_txn(const struct kv *kv, int64_t now_ms, const struct co
     return ERR_OK;
 }
 
-struct kv_txn consul_kv_plan_to_txn(const struct coordinate_plan *plan, struct arena *arena)
+struct kv_txn consul_kv_plan_to_txn(const struct consul_kv_plan *plan, struct arena *arena)
 {
     struct kv_txn txn = { .compares = plan->compares,
                           .n_compares = plan->n_compares,
@@ -718,7 +718,7 @@ static bool changes_something(const struct kv_txn_result *result)
     return false;
 }
 
-void consul_kv_omit_deleted_keys_in_result(struct coordinate_plan *plan, const struct kv *kv,
+void consul_kv_omit_deleted_keys_in_result(struct consul_kv_plan *plan, const struct kv *kv,
                                            const struct kv_txn_result *result, struct arena *arena)
 {
     int64_t before = kv_revision(kv) - changes_something(result);
@@ -732,8 +732,8 @@ void consul_kv_omit_deleted_keys_in_result(struct coordinate_plan *plan, const s
 }
 
 enum err consul_kv_plan_lock_release(const struct kv *kv, int64_t now_ms, struct span key,
-                                     int64_t lease, struct arena *arena,
-                                     struct coordinate_plan *out, int64_t *free_ms)
+                                     int64_t lease, struct arena *arena, struct consul_kv_plan *out,
+                                     int64_t *free_ms)
 {
     struct plan p;
     plan_open(&p, kv, now_ms, 1, arena, out);

@@ -69,11 +69,11 @@ static const struct jdoc *read_object(const struct kv_version *v, struct arena *
 }
 
 void consul_kv_meta_get(const struct kv *kv, struct span key, struct arena *arena,
-                        struct coordinate_meta *out)
+                        struct consul_kv_meta *out)
 {
     struct span place = consul_kv_concat_key(COORDINATE_ABOUT, key, SPAN_NONE, arena);
     const struct jdoc *doc = read_object(kv_get(kv, place, 0), arena);
-    *out = (struct coordinate_meta){ .flags = 0 };
+    *out = (struct consul_kv_meta){ .flags = 0 };
     if (!doc)
         return;
     out->flags = number_of(doc, "flags");
@@ -96,12 +96,12 @@ static const struct span *texts_of(const struct jdoc *object, const char *name, 
 }
 
 bool consul_session_decode(const struct kv_version *v, struct arena *arena,
-                           struct coordinate_session *out)
+                           struct consul_session *out)
 {
     const struct jdoc *doc = read_object(v, arena);
     if (!doc)
         return false;
-    *out = (struct coordinate_session){
+    *out = (struct consul_session){
         .id = span_from(kv_key(v), sizeof(COORDINATE_SESSIONS) - 1),
         .name = jdoc_get_text(doc, "name"),
         .agent = jdoc_get_text(doc, "agent"),
@@ -121,41 +121,41 @@ bool consul_session_decode(const struct kv_version *v, struct arena *arena,
 }
 
 bool consul_session_get(const struct kv *kv, struct span id, struct arena *arena,
-                        struct coordinate_session *out)
+                        struct consul_session *out)
 {
     return id.len &&
            consul_session_decode(kv_get(kv, consul_session_store_key(id, arena), 0), arena, out);
 }
 
 /* A lock whose session is gone counts as released. */
-void consul_kv_read_entry(const struct kv *kv, const struct kv_version *v, struct arena *arena,
-                          struct coordinate_entry *out)
+void consul_kv_entry_from_kv_version(const struct kv *kv, const struct kv_version *v,
+                                     struct arena *arena, struct consul_kv_entry *out)
 {
-    struct coordinate_meta about;
+    struct consul_kv_meta about;
     struct span key = span_from(kv_key(v), sizeof(COORDINATE_KEYS) - 1);
     consul_kv_meta_get(kv, key, arena, &about);
     bool held = about.session.len && kv_get(kv, consul_session_store_key(about.session, arena), 0);
-    *out = (struct coordinate_entry){ .key = key,
-                                      .value = kv_value(v),
-                                      .flags = about.flags,
-                                      .lock_index = about.lock_index,
-                                      .session = held ? about.session : SPAN_NONE,
-                                      .created = kv_create_revision(v),
-                                      .modified = v->mod_revision };
+    *out = (struct consul_kv_entry){ .key = key,
+                                     .value = kv_value(v),
+                                     .flags = about.flags,
+                                     .lock_index = about.lock_index,
+                                     .session = held ? about.session : SPAN_NONE,
+                                     .created = kv_create_revision(v),
+                                     .modified = v->mod_revision };
 }
 
 bool consul_kv_get_entry(const struct kv *kv, struct span key, struct arena *arena,
-                         struct coordinate_entry *out)
+                         struct consul_kv_entry *out)
 {
     const struct kv_version *v = kv_get(kv, consul_kv_build_store_key(key, arena), 0);
     if (v)
-        consul_kv_read_entry(kv, v, arena, out);
+        consul_kv_entry_from_kv_version(kv, v, arena, out);
     return v != NULL;
 }
 
 bool consul_kv_meta_is_orphaned(const struct kv *kv, struct span key, struct arena *arena)
 {
-    struct coordinate_meta about;
+    struct consul_kv_meta about;
     consul_kv_meta_get(kv, key, arena, &about);
     if (consul_kv_meta_is_empty(&about) || kv_get(kv, consul_kv_build_store_key(key, arena), 0))
         return false;
@@ -180,12 +180,12 @@ bool consul_kv_parse_lock_key(struct span lock, struct span *session, struct spa
 
 /* ---- writing ---- */
 
-bool consul_kv_meta_is_empty(const struct coordinate_meta *a)
+bool consul_kv_meta_is_empty(const struct consul_kv_meta *a)
 {
     return !a->flags && !a->lock_index && !a->session.len && !a->free_ms;
 }
 
-void consul_kv_meta_encode(const struct coordinate_meta *a, struct buf *out)
+void consul_kv_meta_encode(const struct consul_kv_meta *a, struct buf *out)
 {
     buf_format(out, "{\"flags\":%llu,\"lock_index\":%llu", (unsigned long long)a->flags,
                (unsigned long long)a->lock_index);
@@ -209,7 +209,7 @@ static void write_texts(const char *name, const struct span *items, size_t n, st
     buf_u8(out, ']');
 }
 
-void consul_session_encode(const struct coordinate_session *s, struct buf *out)
+void consul_session_encode(const struct consul_session *s, struct buf *out)
 {
     buf_text(out, "{\"name\":");
     jdoc_write_text(s->name, out);

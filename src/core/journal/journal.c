@@ -64,7 +64,7 @@ static struct span truncate_text(struct span s)
     return s.len > JOURNAL_TEXT_MAX ? span_of(s.data, JOURNAL_TEXT_MAX) : s;
 }
 
-static void write_line(const struct journal_line *l, struct buf *out)
+static void write_line(const struct journal_entry *l, struct buf *out)
 {
     buf_u8(out, l->what);
     buf_whole(out, l->at_ms);
@@ -80,7 +80,7 @@ static bool read_text(struct span *in, struct span *out)
     return span_varint(in, &len) && len <= JOURNAL_TEXT_MAX && span_take(in, (size_t)len, out);
 }
 
-static bool read_line(struct span *in, struct journal_line *out)
+static bool read_line(struct span *in, struct journal_entry *out)
 {
     uint64_t at, revision;
     if (!span_u8(in, &out->what) || out->what == 0 || out->what >= JOURNAL_WHAT_END ||
@@ -92,7 +92,7 @@ static bool read_line(struct span *in, struct journal_line *out)
     return read_text(in, &out->who) && read_text(in, &out->name) && read_text(in, &out->more);
 }
 
-static void append(struct journal *j, const struct journal_line *line)
+static void append(struct journal *j, const struct journal_entry *line)
 {
     CHECK(j->n < JOURNAL_LINES_MAX);
     if (!j->starts)
@@ -101,7 +101,7 @@ static void append(struct journal *j, const struct journal_line *line)
     write_line(line, &j->bytes);
 }
 
-void journal_add(struct journal *j, const struct journal_line *line)
+void journal_add(struct journal *j, const struct journal_entry *line)
 {
     CHECK(line->what > 0 && line->what < JOURNAL_WHAT_END && line->at_ms >= 0);
     while (j->n == JOURNAL_LINES_MAX ||
@@ -115,9 +115,9 @@ size_t journal_count(const struct journal *j)
     return j->n;
 }
 
-struct journal_line journal_get_entry(const struct journal *j, size_t i)
+struct journal_entry journal_get_entry(const struct journal *j, size_t i)
 {
-    struct journal_line out = { 0 };
+    struct journal_entry out = { 0 };
     CHECK(i < j->n);
     struct span in = span_from(buf_all(&j->bytes), *start_of(j, i));
     bool read = read_line(&in, &out);
@@ -174,7 +174,7 @@ enum err journal_load(struct journal *j, struct span *in)
 {
     uint64_t expected_ms, n;
     struct span who;
-    struct journal_line line;
+    struct journal_entry line;
     CHECK(j->n == 0);
     if (!span_u64(in, &j->cluster) || !span_varint(in, &expected_ms) || expected_ms > INT64_MAX ||
         !read_text(in, &who) || !span_varint(in, &n) || n > JOURNAL_LINES_MAX)

@@ -27,7 +27,7 @@ enum journal_what {
     JOURNAL_WHAT_END
 };
 
-struct journal_line {
+struct journal_entry {
     uint8_t what;     /* the kind of change (enum journal_what) */
     int64_t at_ms;    /* since 1970, by the clock of the member that received the request */
     int64_t revision; /* the store's revision then, which orders the line among key changes */
@@ -40,11 +40,11 @@ struct journal;
 struct journal *journal_open(struct alloc *alloc);
 void journal_close(struct journal *j);
 
-void journal_add(struct journal *j, const struct journal_line *line);
+void journal_add(struct journal *j, const struct journal_entry *line);
 size_t journal_count(const struct journal *j);
 /* Returns journal entry i, where 0 is the oldest. Its spans are valid until the next
  * journal_add. */
-struct journal_line journal_get_entry(const struct journal *j, size_t i);
+struct journal_entry journal_get_entry(const struct journal *j, size_t i);
 const char *journal_kind_name(uint8_t what);   /* for example "user" */
 const char *journal_action_name(uint8_t what); /* for example "added" */
 

@@ -5,13 +5,13 @@
 
 #define DAY_MS (INT64_C(24) * 3600 * 1000)
 
-static struct journal_line line(uint8_t what, int64_t at_ms, const char *name)
+static struct journal_entry line(uint8_t what, int64_t at_ms, const char *name)
 {
-    return (struct journal_line){ .what = what,
-                                  .at_ms = at_ms,
-                                  .revision = at_ms / 10,
-                                  .who = SPAN("ann"),
-                                  .name = span_text(name) };
+    return (struct journal_entry){ .what = what,
+                                   .at_ms = at_ms,
+                                   .revision = at_ms / 10,
+                                   .who = SPAN("ann"),
+                                   .name = span_text(name) };
 }
 
 static bool equal(const struct journal *a, const struct journal *b)
@@ -23,7 +23,7 @@ static bool equal(const struct journal *a, const struct journal *b)
                            journal_get_member_change_author(b, &at_b)) &&
                 at_a == at_b;
     for (size_t i = 0; same && i < journal_count(a); i++) {
-        struct journal_line x = journal_get_entry(a, i), y = journal_get_entry(b, i);
+        struct journal_entry x = journal_get_entry(a, i), y = journal_get_entry(b, i);
         same = x.what == y.what && x.at_ms == y.at_ms && x.revision == y.revision &&
                span_equal(x.who, y.who) && span_equal(x.name, y.name) && span_equal(x.more, y.more);
     }
@@ -46,10 +46,10 @@ TEST(journal_keeps_the_newest_and_saves_them)
         if (prng_next(&prng) % 5000 == 0)
             at += (int64_t)(prng_next(&prng) % 900) * DAY_MS - 400 * DAY_MS;
         at = at < 0 ? 0 : at;
-        struct journal_line l =
+        struct journal_entry l =
             line((uint8_t)(1 + prng_next(&prng) % (JOURNAL_WHAT_END - 1)), at, "x");
         journal_add(j, &l);
-        struct journal_line last = journal_get_entry(j, journal_count(j) - 1);
+        struct journal_entry last = journal_get_entry(j, journal_count(j) - 1);
         EXPECT(journal_count(j) <= JOURNAL_LINES_MAX && last.what == l.what && last.at_ms == at);
         EXPECT(journal_get_entry(j, 0).at_ms >= at - JOURNAL_DAYS_MAX * DAY_MS);
     }
@@ -74,7 +74,7 @@ TEST(journal_refuses_what_it_did_not_save)
     memset(text, 'n', sizeof(text));
     text[sizeof(text) - 1] = 0;
     struct journal *j = journal_open(&heap);
-    struct journal_line l = line(JOURNAL_USER_ADD, 5, text);
+    struct journal_entry l = line(JOURNAL_USER_ADD, 5, text);
     journal_add(j, &l);
     EXPECT(journal_get_entry(j, 0).name.len == JOURNAL_TEXT_MAX);
     journal_save(j, &saved);

@@ -103,9 +103,9 @@ static bool replace_prefix(struct span key, struct span from, struct span to,
     return true;
 }
 
-bool keys_range_for_special_permission(enum keys_name right, struct span key, struct span end,
-                                       unsigned level, struct keys_buffer *from,
-                                       struct keys_buffer *to)
+bool keys_map_permission_to_reserved_range(enum keys_name right, struct span key, struct span end,
+                                           unsigned level, struct keys_buffer *from,
+                                           struct keys_buffer *to)
 {
     const struct keys_row *row = row_of(key);
     CHECK(keys_rows[right].who == KEYS_WHO_RIGHT);
@@ -115,14 +115,14 @@ bool keys_range_for_special_permission(enum keys_name right, struct span key, st
            (!end.len || replace_prefix(end, row->prefix, keys_prefix(right), to));
 }
 
-bool keys_change_log_to_target_key(struct span key, struct keys_buffer *out)
+bool keys_get_key_described_by_change_log(struct span key, struct keys_buffer *out)
 {
     const struct keys_row *row = row_of(key);
     return row && row->who == KEYS_WHO_REASONS &&
            replace_prefix(key, row->prefix, SPAN("confman/"), out);
 }
 
-bool keys_is_draft_state(struct span proposal, struct span key)
+bool keys_is_state_key_of_draft(struct span proposal, struct span key)
 {
     return keys_has_access_rule(proposal, KEYS_WHO_PROPOSALS, UINT32_MAX) &&
            span_starts(key, proposal) && span_is(span_from(key, proposal.len), "/state");

@@ -89,17 +89,17 @@ struct keys_buffer {
  * reserved prefix, such as "confman/put/". Sets `from` and `to` to the reserved range that grants
  * `permission` on [key, end), or on `key` alone if `end` is empty. `permission` must be a row of
  * keys.def with KEYS_WHO_RIGHT. Returns false if the permission does not apply to these keys. */
-bool keys_range_for_special_permission(enum keys_name permission, struct span key, struct span end,
-                                       unsigned cluster_version, struct keys_buffer *from,
-                                       struct keys_buffer *to);
+bool keys_map_permission_to_reserved_range(enum keys_name permission, struct span key,
+                                           struct span end, unsigned cluster_version,
+                                           struct keys_buffer *from, struct keys_buffer *to);
 
 /* If the key stores the reason (change log) for a change to another key, computes that other key.
  * Otherwise returns false. */
-bool keys_change_log_to_target_key(struct span key, struct keys_buffer *out);
+bool keys_get_key_described_by_change_log(struct span key, struct keys_buffer *out);
 
 /* True if `key` holds the state of the draft `proposal`, so that writing it marks the draft as
  * applied. */
-bool keys_is_draft_state(struct span proposal, struct span key);
+bool keys_is_state_key_of_draft(struct span proposal, struct span key);
 
 /* ---- histories ---- */
 

@@ -494,7 +494,8 @@ static enum err apply_region(struct apply *a)
                                       a->machine->level >= MACHINE_LEVEL_REVOCATIONS);
     region_enable_cascading_revocation(a->machine->region,
                                        a->machine->level >= MACHINE_LEVEL_CASCADE);
-    region_enable_vault_merging(a->machine->region, a->machine->level >= MACHINE_LEVEL_VAULT_MERGE);
+    region_enable_vault_conflict_handling(a->machine->region,
+                                          a->machine->level >= MACHINE_LEVEL_VAULT_MERGE);
     region_enable_disk_rollback_handling(a->machine->region,
                                          a->machine->level >= MACHINE_LEVEL_REWINDS);
     region_enable_failover_features(a->machine->region,
@@ -505,8 +506,8 @@ static enum err apply_region(struct apply *a)
                                      a->machine->level >= MACHINE_LEVEL_CONFLICTS);
     region_enable_recovery_features(a->machine->region,
                                     a->machine->level >= MACHINE_LEVEL_RECOVERY);
-    struct region_done done = region_execute_command(a->machine->region, &a->request->region,
-                                                     a->command->now_ms, a->arena);
+    struct region_command_result done = region_execute_command(
+        a->machine->region, &a->request->region, a->command->now_ms, a->arena);
     bool joined = may_join && regions_current_table(a->machine->regions);
     if (joined && !done.began)
         begin(a);
@@ -576,7 +577,7 @@ enum err machine_apply(struct machine *m, uint64_t index, uint64_t term, struct 
     if (reply->err == ERR_OK && may_be_long &&
         machine_bulk_delete_begin(m, index, term, command, &c.request))
         return ERR_OK;
-    struct journaling_before before = journaling_capture_before_apply(m);
+    struct journaling_before before = journaling_capture_state_before_apply(m);
     if (reply->err == ERR_OK) {
         reply->err = handlers[c.number](&a);
         if (reply->err == ERR_OK && a.group)

@@ -3,7 +3,7 @@
 #include "base/check.h"
 #include "base/format.h"
 
-struct journaling_before journaling_capture_before_apply(const struct machine *m)
+struct journaling_before journaling_capture_state_before_apply(const struct machine *m)
 {
     return (struct journaling_before){ .alarms = m->alarms.n, .level = m->level };
 }
@@ -54,7 +54,7 @@ static struct span format_cluster_version(const struct machine *m, struct arena 
 }
 
 /* Builds the entry for a command on users, roles or authentication. */
-static void describe_auth(const struct request *r, struct journal_line *out, struct arena *arena)
+static void describe_auth(const struct request *r, struct journal_entry *out, struct arena *arena)
 {
     static const uint8_t lines[REQUEST_TYPE_COUNT] = {
         [REQUEST_AUTH_ENABLE] = JOURNAL_AUTH_ENABLE,
@@ -80,7 +80,7 @@ static void describe_auth(const struct request *r, struct journal_line *out, str
 }
 
 static void describe_other(const struct machine *m, const struct request *r,
-                           struct journaling_before before, struct journal_line *out,
+                           struct journaling_before before, struct journal_entry *out,
                            struct arena *arena)
 {
     if (r->type == REQUEST_ALARM && m->alarms.n != before.alarms) {
@@ -101,7 +101,7 @@ static void describe_other(const struct machine *m, const struct request *r,
 
 /* Builds the journal entry for a cluster event. A restore from backup gets one entry, when the
  * first leader reports the new cluster id. Starting a new cluster gets no entry. */
-static void describe_event(struct machine *m, const struct request *r, struct journal_line *out)
+static void describe_event(struct machine *m, const struct request *r, struct journal_entry *out)
 {
     uint64_t was = journal_get_cluster_id(m->journal);
     if (r->tell.what == JOURNAL_RESTORE) {
@@ -119,14 +119,14 @@ void journaling_on_applied(struct machine *m, const struct command *c,
                            struct arena *arena)
 {
     const struct request *r = &c->request;
-    struct journal_line line = { .at_ms = c->now_ms,
-                                 .revision = kv_revision(m->kv),
-                                 .who = r->author };
+    struct journal_entry line = { .at_ms = c->now_ms,
+                                  .revision = kv_revision(m->kv),
+                                  .who = r->author };
     if (m->level < MACHINE_LEVEL_JOURNAL)
         return;
     for (size_t i = 0; i < changes.n; i++) {
         struct request one = request_for_auth_change(&changes.items[i]);
-        struct journal_line entry = line;
+        struct journal_entry entry = line;
         describe_auth(&one, &entry, arena);
         journal_add(m->journal, &entry);
     }

@@ -8,7 +8,7 @@ struct journaling_before {
     size_t alarms;
     uint8_t level;
 };
-struct journaling_before journaling_capture_before_apply(const struct machine *m);
+struct journaling_before journaling_capture_state_before_apply(const struct machine *m);
 /* Writes the journal entries for a command that was applied successfully. If the request gave the
  * desired state of a user or role (request.goal), `changes` lists the individual changes that this
  * took. */

@@ -45,7 +45,7 @@ static bool last_entry_is(struct fixture *t, size_t n, uint8_t what, const char 
 {
     if (journal_count(t->m.journal) != n)
         return false;
-    struct journal_line l = journal_get_entry(t->m.journal, n - 1);
+    struct journal_entry l = journal_get_entry(t->m.journal, n - 1);
     return l.what == what && span_is(l.name, name) && span_is(l.more, more) &&
            l.at_ms == 1700000000000 && l.revision == kv_revision(t->m.kv);
 }

@@ -79,7 +79,7 @@ enum {
     MACHINE_LEVEL_VITALS = 13,      /* all members report their clocks */
     MACHINE_LEVEL_DIGESTS = 15,     /* the REST version of a replicated key depends on its value */
     MACHINE_LEVEL_CASCADE = 15,     /* see region_enable_cascading_revocation */
-    MACHINE_LEVEL_VAULT_MERGE = 16, /* see region_enable_vault_merging */
+    MACHINE_LEVEL_VAULT_MERGE = 16, /* see region_enable_vault_conflict_handling */
     MACHINE_LEVEL_TOKEN_ROLES = 17, /* a Vault token records the roles that its user has had */
     MACHINE_LEVEL_GUARDED_WAVES = 17, /* a rollout's plan lists its guarded environments */
     MACHINE_LEVEL_REWINDS = 17,       /* see region_enable_disk_rollback_handling */

@@ -14,7 +14,7 @@ static bool lent(const struct machine *m, const struct request *r, enum keys_nam
                  struct span key, struct span range_end)
 {
     struct keys_buffer from, to;
-    return keys_range_for_special_permission(right, key, range_end, m->level, &from, &to) &&
+    return keys_map_permission_to_reserved_range(right, key, range_end, m->level, &from, &to) &&
            auth_may(m->auth, r->author, r->auth_revision, AUTH_WRITE, from.key, to.key) == ERR_OK;
 }
 
@@ -31,7 +31,7 @@ bool machine_publishes(const struct request *r)
             continue;
         for (size_t j = 0; j < t->n_success; j++)
             if (t->success[j].type == KV_OP_PUT &&
-                keys_is_draft_state(c->key, t->success[j].put.key))
+                keys_is_state_key_of_draft(c->key, t->success[j].put.key))
                 return true;
     }
     return false;
@@ -124,7 +124,8 @@ static enum err may(const struct machine *m, const struct request *r, enum verb 
 {
     struct keys_buffer of;
     enum err e = may_key(m, r, verb, key, range_end);
-    if (e != ERR_PERMISSION_DENIED || range_end.len || !keys_change_log_to_target_key(key, &of))
+    if (e != ERR_PERMISSION_DENIED || range_end.len ||
+        !keys_get_key_described_by_change_log(key, &of))
         return e;
     e = may_key(m, r, verb, of.key, SPAN_NONE);
     if (e != ERR_PERMISSION_DENIED || verb == VERB_READ)

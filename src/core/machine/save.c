@@ -54,7 +54,7 @@ enum { PIECES_FIRST = 8 };
 struct machine_save {
     struct alloc *alloc;
     struct kv_save *kv;
-    struct region_pin *entries; /* NULL: none are left */
+    struct region_snapshot *entries; /* NULL: none are left */
     struct buf first[PIECES_FIRST];
     size_t n_first;
     size_t next; /* of first; then the store; then the end */

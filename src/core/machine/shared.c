@@ -73,7 +73,7 @@ enum err machine_check_region_access(const struct machine *m, const struct reque
 void machine_enable_region_rules(struct machine *m)
 {
     region_enable_cascading_revocation(m->region, m->level >= MACHINE_LEVEL_CASCADE);
-    region_enable_vault_merging(m->region, m->level >= MACHINE_LEVEL_VAULT_MERGE);
+    region_enable_vault_conflict_handling(m->region, m->level >= MACHINE_LEVEL_VAULT_MERGE);
     region_enable_disk_rollback_handling(m->region, m->level >= MACHINE_LEVEL_REWINDS);
     region_enable_failover_features(m->region, m->level >= MACHINE_LEVEL_FAILOVER);
     region_enable_durable_failover_epochs(m->region, m->level >= MACHINE_LEVEL_ERAS);
@@ -87,18 +87,19 @@ enum err shared_keys_validate_request(struct machine *m, struct request *r, enum
                                       struct arena *arena, uint32_t *group)
 {
     struct region_verdict v;
-    region_reset_command_output(m->region);
+    region_free_last_command_output(m->region);
     machine_enable_region_rules(m);
     if (err)
         return err;
-    if (r->id && region_find_request_revision(m->region, r->id))
+    if (r->id && region_find_revision_by_request_id(m->region, r->id))
         return ERR_REGION_REPEATED;
     err = machine_check_region_access(m, r, &v);
     *group = v.group;
     if (err || !v.typed || (r->type != REQUEST_PUT && r->type != REQUEST_TXN))
         return err;
-    err = r->type == REQUEST_PUT ? region_resolve_crdt_put(m->region, &r->put, &v, arena)
-                                 : region_resolve_crdt_txn(m->region, &r->txn, &v, arena);
+    err = r->type == REQUEST_PUT
+              ? region_rewrite_crdt_put_as_merged_value(m->region, &r->put, &v, arena)
+              : region_rewrite_txn_crdt_ops_as_puts(m->region, &r->txn, &v, arena);
     return err ? err : check_record_size(m, r, &v);
 }
 

@@ -13,7 +13,7 @@ enum { ROUNDS = 20, ROUND_MS = 300 };
 static struct side {
     struct machine machine;
     struct region_sync *sync;
-    struct region_source *source;
+    struct anti_entropy_server *source;
     struct buf log, question;
     struct span name;
 } sides[2];

@@ -24,7 +24,7 @@ static struct span read_method(struct mesh_reader *r, const struct jdoc *v)
 static size_t read_texts(struct mesh_reader *r, const struct jdoc *v, struct span **out,
                          struct span (*read)(struct mesh_reader *, const struct jdoc *))
 {
-    size_t n = mesh_count_items(r, v, JDOC_ARRAY, 1, MESH_LIST_MAX);
+    size_t n = mesh_validate_and_count_json_items(r, v, JDOC_ARRAY, 1, MESH_LIST_MAX);
     *out = ARENA_ARRAY(r->arena, struct span, n + 1);
     for (size_t i = 0; i < n; i++)
         (*out)[i] = read(r, &v->items[i]);
@@ -38,7 +38,7 @@ static void read_rule(struct mesh_reader *r, const struct jdoc *v, struct span n
     mesh_reject_unknown_fields(r, v, MESH_WORDS("from", "methods", "paths"));
     if (!from)
         MESH_ERROR(r, v, "needs the callers: {\"from\": [\"web\"]}");
-    out->n_from = mesh_count_items(r, from, JDOC_ARRAY, 1, MESH_LIST_MAX);
+    out->n_from = mesh_validate_and_count_json_items(r, from, JDOC_ARRAY, 1, MESH_LIST_MAX);
     out->from = ARENA_ARRAY(r->arena, struct mesh_name, out->n_from + 1);
     for (size_t i = 0; i < out->n_from; i++)
         out->from[i] = read_caller(r, &from->items[i], ns);
@@ -49,7 +49,7 @@ static void read_rule(struct mesh_reader *r, const struct jdoc *v, struct span n
 }
 
 bool mesh_parse_caller_rules(struct mesh_reader *r, struct span text, struct span ns, bool tcp,
-                             struct mesh_callers *out)
+                             struct mesh_caller_rules *out)
 {
     static const char *const names[MESH_LISTS + 1] = { "allow", "try" };
     const struct jdoc *root = mesh_parse_json(r, text);
@@ -58,7 +58,7 @@ bool mesh_parse_caller_rules(struct mesh_reader *r, struct span text, struct spa
         const struct jdoc *v = jdoc_get(root, names[k]);
         struct mesh_rules *list = &out->lists[k];
         list->given = v != NULL;
-        list->n = mesh_count_items(r, v, JDOC_ARRAY, 0, MESH_LIST_MAX);
+        list->n = mesh_validate_and_count_json_items(r, v, JDOC_ARRAY, 0, MESH_LIST_MAX);
         list->items = ARENA_ARRAY(r->arena, struct mesh_rule, list->n + 1);
         for (size_t i = 0; i < list->n; i++)
             read_rule(r, &v->items[i], ns, tcp, &list->items[i]);
@@ -81,8 +81,8 @@ static bool any_matches(const struct span *patterns, size_t n, struct span text)
     return n == 0;
 }
 
-bool mesh_allows_call(const struct mesh_rules *rules, struct mesh_name from, struct span method,
-                      struct span path, int *rule)
+bool mesh_rules_allow_request(const struct mesh_rules *rules, struct mesh_name from,
+                              struct span method, struct span path, int *rule)
 {
     path = span_cut(&path, '?');
     if (!mesh_path_is_normalized(path))

@@ -78,7 +78,7 @@ enum mesh_retry { MESH_ON_CONNECT, MESH_ON_REFUSED, MESH_ON_RESET, MESH_ON_5XX, 
 struct mesh_pair {
     struct span name, value;
 };
-struct mesh_share {
+struct mesh_weighted_target {
     struct mesh_name to;
     int subset; /* index into subsets; -1 for all instances */
     uint32_t percent;
@@ -86,7 +86,7 @@ struct mesh_share {
 struct mesh_route {
     struct span path; /* an exact path, or a prefix followed by "*" */
     struct mesh_pair *headers;
-    struct mesh_share *shares, *mirrors;
+    struct mesh_weighted_target *shares, *mirrors;
     size_t n_headers, n_shares, n_mirrors;
     uint32_t timeout_ms; /* 0 for no timeout */
 };
@@ -128,22 +128,22 @@ struct mesh_rules {
     size_t n;
 };
 enum mesh_list { MESH_ALLOW, MESH_TRY, MESH_LISTS };
-struct mesh_callers {
+struct mesh_caller_rules {
     struct mesh_rules lists[MESH_LISTS];
 };
 
 /* Parses the config that lists a service's allowed callers. ns is the namespace of the called
  * service. If is_tcp is set, rules with methods or paths are errors. */
 bool mesh_parse_caller_rules(struct mesh_reader *r, struct span text, struct span ns, bool is_tcp,
-                             struct mesh_callers *out);
+                             struct mesh_caller_rules *out);
 /* A service's caller rules can come from three configs: level 0 is for NS/SERVICE itself, level 1
  * for any service in NS, and level 2 for any service at all. */
 enum { MESH_LEVELS = 3 };
 struct span mesh_build_caller_rules_key(struct mesh_name of, int level, struct arena *arena);
 /* True if the rules allow the call. Sets *rule to the index of the matching rule, or -1. A path
  * that is not normalized ("/a/../b", "//", "%2f") matches no rule that lists paths. */
-bool mesh_allows_call(const struct mesh_rules *rules, struct mesh_name from, struct span method,
-                      struct span path, int *rule);
+bool mesh_rules_allow_request(const struct mesh_rules *rules, struct mesh_name from,
+                              struct span method, struct span path, int *rule);
 /* A pattern is an exact text, or a prefix followed by "*". Returns true for a prefix, and sets
  * *text to the pattern without the star. */
 bool mesh_pattern_is_prefix(struct span pattern, struct span *text);

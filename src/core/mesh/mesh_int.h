@@ -15,8 +15,8 @@ const struct jdoc *mesh_parse_json(struct mesh_reader *r, struct span text);
 void mesh_reject_unknown_fields(struct mesh_reader *r, const struct jdoc *v,
                                 const char *const *allowed_fields);
 /* Returns the number of items in an array or object, or 0 after reporting an error. */
-size_t mesh_count_items(struct mesh_reader *r, const struct jdoc *v, enum jdoc_type type,
-                        size_t min, size_t max);
+size_t mesh_validate_and_count_json_items(struct mesh_reader *r, const struct jdoc *v,
+                                          enum jdoc_type type, size_t min, size_t max);
 uint32_t mesh_read_number(struct mesh_reader *r, const struct jdoc *v, uint32_t min, uint32_t max,
                           uint32_t default_value);
 unsigned mesh_read_enum(struct mesh_reader *r, const struct jdoc *v, const char *const *choices);

@@ -65,7 +65,8 @@ TEST(mesh_paths_do_not_escape_a_rule)
     struct mesh_rule rule = { .from = &web, .n_from = 1, .paths = &SPAN("/v1/*"), .n_paths = 1 };
     struct mesh_rules rules = { true, &rule, 1 };
     int by;
-    EXPECT(mesh_allows_call(&rules, web, SPAN("GET"), SPAN("/v1/a..b?to=//x"), &by) && by == 0);
+    EXPECT(mesh_rules_allow_request(&rules, web, SPAN("GET"), SPAN("/v1/a..b?to=//x"), &by) &&
+           by == 0);
     for (size_t i = 0; i < sizeof(refused) / sizeof(*refused); i++)
-        EXPECT(!mesh_allows_call(&rules, web, SPAN("GET"), span_text(refused[i]), &by));
+        EXPECT(!mesh_rules_allow_request(&rules, web, SPAN("GET"), span_text(refused[i]), &by));
 }

@@ -48,13 +48,13 @@ static unsigned one_of(struct mesh_reader *r, const struct jdoc *at, struct span
 void mesh_reject_unknown_fields(struct mesh_reader *r, const struct jdoc *v,
                                 const char *const *members)
 {
-    size_t n = mesh_count_items(r, v, JDOC_OBJECT, 0, MESH_LIST_MAX);
+    size_t n = mesh_validate_and_count_json_items(r, v, JDOC_OBJECT, 0, MESH_LIST_MAX);
     for (size_t i = 0; i < n; i++)
         one_of(r, &v->items[i], v->items[i].name, members, "unknown member; the members are");
 }
 
-size_t mesh_count_items(struct mesh_reader *r, const struct jdoc *v, enum jdoc_type type,
-                        size_t min, size_t max)
+size_t mesh_validate_and_count_json_items(struct mesh_reader *r, const struct jdoc *v,
+                                          enum jdoc_type type, size_t min, size_t max)
 {
     if (!v)
         return 0;
@@ -115,7 +115,7 @@ bool mesh_validate_config(struct mesh_reader *r, struct span key, struct span te
 {
     struct mesh_name of;
     struct mesh_traffic traffic;
-    struct mesh_callers callers;
+    struct mesh_caller_rules callers;
     enum mesh_kind kind = mesh_parse_config_key(key, &of);
     if (kind == MESH_IS_TRAFFIC)
         return mesh_parse_traffic_config(r, text, of, &traffic);

@@ -22,7 +22,7 @@ int mesh_subset_index(const struct mesh_traffic *t, struct span name)
 
 static void read_subsets(struct mesh_reader *r, const struct jdoc *v, struct mesh_traffic *t)
 {
-    t->n_subsets = mesh_count_items(r, v, JDOC_OBJECT, 0, MESH_SUBSETS_MAX);
+    t->n_subsets = mesh_validate_and_count_json_items(r, v, JDOC_OBJECT, 0, MESH_SUBSETS_MAX);
     t->subsets = ARENA_ARRAY(r->arena, struct mesh_pair, t->n_subsets + 1);
     for (size_t i = 0; i < t->n_subsets; i++) {
         const struct jdoc *one = &v->items[i], *tag = jdoc_get(one, "tag");
@@ -36,7 +36,7 @@ static void read_subsets(struct mesh_reader *r, const struct jdoc *v, struct mes
 }
 
 static void check_target(struct mesh_reader *r, const struct jdoc *at, const struct mesh_traffic *t,
-                         const struct mesh_share *s)
+                         const struct mesh_weighted_target *s)
 {
     struct span tag = s->subset < 0 ? SPAN_NONE : t->subsets[s->subset].value;
     if (!s->percent || !r->registered || r->registered(r->context, s->to, tag))
@@ -52,14 +52,15 @@ static void check_target(struct mesh_reader *r, const struct jdoc *at, const str
 }
 
 static size_t read_shares(struct mesh_reader *r, const struct jdoc *v, struct mesh_name of,
-                          const struct mesh_traffic *t, struct mesh_share **out)
+                          const struct mesh_traffic *t, struct mesh_weighted_target **out)
 {
-    size_t n = mesh_count_items(r, v, JDOC_OBJECT, 1, MESH_SUBSETS_MAX);
-    struct mesh_share *all = *out = ARENA_ARRAY(r->arena, struct mesh_share, n + 1);
+    size_t n = mesh_validate_and_count_json_items(r, v, JDOC_OBJECT, 1, MESH_SUBSETS_MAX);
+    struct mesh_weighted_target *all = *out =
+        ARENA_ARRAY(r->arena, struct mesh_weighted_target, n + 1);
     for (size_t i = 0; i < n; i++) {
         const struct jdoc *one = &v->items[i];
-        all[i] = (struct mesh_share){ of, mesh_subset_index(t, one->name),
-                                      mesh_read_number(r, one, 0, 100, 0) };
+        all[i] = (struct mesh_weighted_target){ of, mesh_subset_index(t, one->name),
+                                                mesh_read_number(r, one, 0, 100, 0) };
         if (all[i].subset < 0 && !mesh_parse_service_name(one->name, of.ns, r->arena, &all[i].to))
             MESH_ERROR(r, one, "must name a subset, SERVICE or NAMESPACE/SERVICE");
         else
@@ -87,7 +88,8 @@ static void read_route(struct mesh_reader *r, const struct jdoc *v, struct mesh_
     mesh_reject_unknown_fields(r, v, MESH_WORDS("path", "headers", "to", "timeout_ms", "mirror"));
     out->path = mesh_read_path(r, jdoc_get(v, "path"));
     out->timeout_ms = mesh_read_number(r, jdoc_get(v, "timeout_ms"), 1, DAY_MS, 0);
-    out->n_headers = mesh_count_items(r, headers, JDOC_OBJECT, 0, MESH_SUBSETS_MAX);
+    out->n_headers =
+        mesh_validate_and_count_json_items(r, headers, JDOC_OBJECT, 0, MESH_SUBSETS_MAX);
     out->headers = ARENA_ARRAY(r->arena, struct mesh_pair, out->n_headers + 1);
     for (size_t i = 0; i < out->n_headers; i++) {
         out->headers[i].name = header_name(r, &headers->items[i], headers->items[i].name);
@@ -96,7 +98,7 @@ static void read_route(struct mesh_reader *r, const struct jdoc *v, struct mesh_
     out->n_mirrors = read_shares(r, jdoc_get(v, "mirror"), of, t, &out->mirrors);
     out->n_shares = read_shares(r, to, of, t, &out->shares);
     if (!out->n_shares)
-        out->shares[out->n_shares++] = (struct mesh_share){ of, -1, 100 };
+        out->shares[out->n_shares++] = (struct mesh_weighted_target){ of, -1, 100 };
     for (size_t i = 0; i < out->n_shares; i++)
         sum += out->shares[i].percent;
     if (sum != 100)
@@ -109,7 +111,7 @@ static void read_routes(struct mesh_reader *r, const struct jdoc *v, struct mesh
                         struct mesh_traffic *t)
 {
     bool complete = false;
-    t->n_routes = mesh_count_items(r, v, JDOC_ARRAY, 0, MESH_ROUTES_MAX);
+    t->n_routes = mesh_validate_and_count_json_items(r, v, JDOC_ARRAY, 0, MESH_ROUTES_MAX);
     t->routes = ARENA_ARRAY(r->arena, struct mesh_route, t->n_routes + 1);
     for (size_t i = 0; i < t->n_routes; i++) {
         read_route(r, &v->items[i], of, t, &t->routes[i]);
@@ -130,7 +132,7 @@ static void read_resilience(struct mesh_reader *r, const struct jdoc *root, stru
 {
     const struct jdoc *v = jdoc_get(root, "retries"), *on = jdoc_get(v, "on");
     mesh_reject_unknown_fields(r, v, MESH_WORDS("on", "max", "budget_percent"));
-    size_t n = mesh_count_items(r, on, JDOC_ARRAY, 0, MESH_RETRIES);
+    size_t n = mesh_validate_and_count_json_items(r, on, JDOC_ARRAY, 0, MESH_RETRIES);
     t->retry_on = on ? 0 : 1U << MESH_ON_CONNECT | 1U << MESH_ON_REFUSED | 1U << MESH_ON_RESET;
     for (size_t i = 0; i < n; i++)
         t->retry_on |= 1U << mesh_read_enum(r, &on->items[i],

@@ -31,7 +31,7 @@ bool mount_key_is_accessor(struct span key)
     return span_starts(key, SPAN(BEARER_MOUNTS));
 }
 
-struct span mount_accessor_key(const struct mount *m, struct arena *arena)
+struct span mount_build_accessor_store_key(const struct mount *m, struct arena *arena)
 {
     return span_text(arena_format(arena, BEARER_MOUNTS "auth_%s_%.8s", m->type, m->uuid));
 }
@@ -74,8 +74,8 @@ const struct mount *mount_find_by_path(const struct mount_table *t, struct span 
     return find_at(t, path);
 }
 
-const struct mount *mount_next_with_storage_id(const struct mount_table *t, const char *store,
-                                               const struct mount *after)
+const struct mount *mount_find_next_with_storage_name(const struct mount_table *t,
+                                                      const char *store, const struct mount *after)
 {
     const struct mount *m =
         after ? after->next_by_store : t->by_store[bucket_of(t, span_text(store))];
@@ -88,7 +88,7 @@ const struct mount *mount_find_storage_conflict(const struct mount_table *t, con
                                                 const char *store)
 {
     const struct mount *m = NULL;
-    while ((m = mount_next_with_storage_id(t, store, m)))
+    while ((m = mount_find_next_with_storage_name(t, store, m)))
         if (m->state != MOUNT_DUPLICATE && strcmp(m->type, type) != 0)
             break;
     return m;
@@ -96,7 +96,8 @@ const struct mount *mount_find_storage_conflict(const struct mount_table *t, con
 
 /* The built-in AppRole mount never shares roles, because it stores them under a separate key
  * prefix. */
-bool mount_role_storage_collides(const struct mount *m, const char *type, const char *store)
+bool mount_shares_role_keys_with_other_auth_type(const struct mount *m, const char *type,
+                                                 const char *store)
 {
     return m->state != MOUNT_DUPLICATE && mount_is_auth_path(m->path) && !strcmp(m->store, store) &&
            strcmp(m->type, type) != 0 &&
@@ -123,10 +124,10 @@ const struct mount *mount_find_overlapping(const struct mount_table *t, const ch
     return m;
 }
 
-bool mount_built_in_is_shadowed(const struct mount_table *t, const struct kv *kv, const char *path,
-                                const char *store, struct arena *arena)
+bool mount_table_overrides_built_in_mount(const struct mount_table *t, const struct kv *kv,
+                                          const char *path, const char *store, struct arena *arena)
 {
-    for (const struct mount *m = NULL; (m = mount_next_with_storage_id(t, store, m));)
+    for (const struct mount *m = NULL; (m = mount_find_next_with_storage_name(t, store, m));)
         if (m->recorded)
             return true;
     return mount_find_by_path(t, span_text(path)) ||
@@ -144,7 +145,7 @@ static bool is_in_the_way(const struct mount *m, const struct mount *r)
     /* An active built-in mount also conflicts with `r` if they have the same storage name, because
      * storing `r` would hide the built-in mount. */
     return (same_store && has_path && !m->recorded) ||
-           mount_role_storage_collides(m, r->type, r->store);
+           mount_shares_role_keys_with_other_auth_type(m, r->type, r->store);
 }
 
 const struct mount *mount_find_conflicting(const struct mount_table *t, const struct mount *r)
@@ -201,7 +202,7 @@ static bool wins(const struct mount *a, const struct mount *b)
 
 static void mark_duplicate(const struct mount_table *t, struct mount *m)
 {
-    for (const struct mount *x = NULL; (x = mount_next_with_storage_id(t, m->store, x));)
+    for (const struct mount *x = NULL; (x = mount_find_next_with_storage_name(t, m->store, x));)
         if (strcmp(x->type, m->type) == 0 && wins(x, m))
             m->state = MOUNT_DUPLICATE;
 }
@@ -216,8 +217,8 @@ static void mark_displaced(const struct mount_table *t, struct mount *m)
         if (above)
             (wins(above, m) ? m : above)->state = MOUNT_DISPLACED;
     }
-    for (const struct mount *x = NULL; (x = mount_next_with_storage_id(t, m->store, x));)
-        if (mount_role_storage_collides(x, m->type, m->store) && wins(x, m))
+    for (const struct mount *x = NULL; (x = mount_find_next_with_storage_name(t, m->store, x));)
+        if (mount_shares_role_keys_with_other_auth_type(x, m->type, m->store) && wins(x, m))
             m->state = MOUNT_DISPLACED;
 }
 
@@ -242,7 +243,7 @@ static struct mount_table read_records(const struct kv *kv, size_t others, struc
     return r.table;
 }
 
-struct mount_table mount_table_read_records(const struct kv *kv, struct arena *arena)
+struct mount_table mount_table_read_stored_mounts(const struct kv *kv, struct arena *arena)
 {
     return read_records(kv, 0, arena);
 }
@@ -255,14 +256,15 @@ struct mount_table mount_table_read_records(const struct kv *kv, struct arena *a
 static void add_unrecorded(struct reader *r, const char *type, const char *store, const char *path,
                            const char *uuid)
 {
-    for (const struct mount *x = NULL; (x = mount_next_with_storage_id(&r->table, store, x));)
+    for (const struct mount *x = NULL;
+         (x = mount_find_next_with_storage_name(&r->table, store, x));)
         if (strcmp(x->type, type) == 0)
             return;
     struct mount *m = ARENA_NEW(r->arena, struct mount);
     *m = (struct mount){ .path = path, .type = type, .store = store, .uuid = uuid };
     if (!path)
         m->path = uuid[0] ? "auth/" : "";
-    if (!path || mount_built_in_is_shadowed(&r->table, r->kv, path, store, r->arena))
+    if (!path || mount_table_overrides_built_in_mount(&r->table, r->kv, path, store, r->arena))
         m->state = MOUNT_DISPLACED;
     add(&r->table, m);
 }
@@ -295,7 +297,7 @@ static bool find_first(void *context, struct span key, const struct kv_version *
  * "auth:" unless the mount path is long, so the mount table is searched as well. */
 static bool is_auth_store(const struct mount_table *t, const char *store)
 {
-    const struct mount *m = mount_next_with_storage_id(t, store, NULL);
+    const struct mount *m = mount_find_next_with_storage_name(t, store, NULL);
     return strncmp(store, "auth:", 5) == 0 || (m && mount_is_auth_path(m->path));
 }
 

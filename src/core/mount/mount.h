@@ -44,9 +44,9 @@ struct mount_table {
 };
 
 /* Reads the mounts that have records. Everything is copied into the arena. */
-struct mount_table mount_table_read_records(const struct kv *kv, struct arena *arena);
-/* Like mount_table_read_records, but also finds mounts that have no record, from their stored data
- * or their accessor key. */
+struct mount_table mount_table_read_stored_mounts(const struct kv *kv, struct arena *arena);
+/* Like mount_table_read_stored_mounts, but also finds mounts that have no record, from their stored
+ * data or their accessor key. */
 struct mount_table mount_table_read(const struct kv *kv, struct arena *arena);
 
 /* Returns the mount whose record is at this path, even if a conflict has made it inactive. Returns
@@ -54,18 +54,19 @@ struct mount_table mount_table_read(const struct kv *kv, struct arena *arena);
 const struct mount *mount_find_by_path(const struct mount_table *t, struct span path);
 /* Iterates over the mounts with this storage name, including duplicate records. Start with `after`
  * set to NULL. */
-const struct mount *mount_next_with_storage_id(const struct mount_table *t, const char *store,
-                                               const struct mount *after);
+const struct mount *mount_find_next_with_storage_name(const struct mount_table *t,
+                                                      const char *store, const struct mount *after);
 /* Returns a mount of another type that has the same storage name, or NULL. */
 const struct mount *mount_find_storage_conflict(const struct mount_table *t, const char *type,
                                                 const char *store);
 /* True if m and an auth method of another type keep their roles or users under the same keys. */
-bool mount_role_storage_collides(const struct mount *m, const char *type, const char *store);
+bool mount_shares_role_keys_with_other_auth_type(const struct mount *m, const char *type,
+                                                 const char *store);
 /* Returns a mount whose record is at, above or below the path, or NULL. */
 const struct mount *mount_find_overlapping(const struct mount_table *t, const char *path);
 /* True if a stored mount uses the path or the storage name of this built-in mount. */
-bool mount_built_in_is_shadowed(const struct mount_table *t, const struct kv *kv, const char *path,
-                                const char *store, struct arena *arena);
+bool mount_table_overrides_built_in_mount(const struct mount_table *t, const struct kv *kv,
+                                          const char *path, const char *store, struct arena *arena);
 
 bool mount_is_auth_path(const char *path);
 /* Returns the path of an active mount. For a mount that a conflict has made inactive, returns the
@@ -80,5 +81,5 @@ const struct mount *mount_find_conflicting(const struct mount_table *t, const st
 /* True for the mount table's internal bookkeeping keys, which hold no user data. */
 bool mount_key_is_internal(struct span key);
 /* Returns the key that maps an enabled auth method's accessor to its storage name. */
-struct span mount_accessor_key(const struct mount *m, struct arena *arena);
+struct span mount_build_accessor_store_key(const struct mount *m, struct arena *arena);
 bool mount_key_is_accessor(struct span key);

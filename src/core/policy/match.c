@@ -204,7 +204,7 @@ bool policy_has_deny(json_t *policy)
     return false;
 }
 
-bool policy_is_exact_match(const struct policy_match *m)
+bool policy_best_match_has_no_wildcard(const struct policy_match *m)
 {
     return m->rules && span_equal(m->pattern, m->path) && !is_prefix(m->pattern);
 }
@@ -352,7 +352,7 @@ static int64_t lowest(const struct policy_match *m, const char *key)
     return low;
 }
 
-bool policy_allows_wrapping(const struct policy_match *m, int64_t ttl_s)
+bool policy_allows_response_wrapping_ttl(const struct policy_match *m, int64_t ttl_s)
 {
     int64_t max = lowest(m, "max_wrapping_ttl");
     return ttl_s >= lowest(m, "min_wrapping_ttl") && (!max || (ttl_s && ttl_s <= max));

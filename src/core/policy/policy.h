@@ -53,12 +53,12 @@ struct policy_match {
 void policy_find_matching_rules(struct policy_match *m, json_t *policy);
 bool policy_has_deny(json_t *policy); /* policy may be NULL */
 /* True if the most specific matching pattern, which decides access, has no wildcard. */
-bool policy_is_exact_match(const struct policy_match *m);
+bool policy_best_match_has_no_wildcard(const struct policy_match *m);
 /* True if the matched rules allow a request with these parameters. */
 bool policy_allows_parameters(const struct policy_match *m, json_t *parameters);
 /* True if the matched rules allow this response-wrapping TTL. ttl_s is 0 if the response is not
  * wrapped. */
-bool policy_allows_wrapping(const struct policy_match *m, int64_t ttl_s);
+bool policy_allows_response_wrapping_ttl(const struct policy_match *m, int64_t ttl_s);
 /* True if a matched rule explicitly rejects the value of a parameter. Missing required parameters
  * and parameters that no rule names are not checked. */
 bool policy_denies_parameters(const struct policy_match *m, json_t *parameters);

@@ -28,7 +28,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     json_t *positions = policy_parse_password_policy(span_of(data, size), why);
     policy_find_matching_rules(&m, acl);
     CHECK(!(m.capabilities & POLICY_DENY) || m.capabilities == POLICY_DENY);
-    CHECK((policy_allows_parameters(&m, body) && policy_allows_wrapping(&m, 0)) || m.rules);
+    CHECK((policy_allows_parameters(&m, body) && policy_allows_response_wrapping_ttl(&m, 0)) ||
+          m.rules);
     policy_generate_password(positions, random, &password);
     CHECK(password.len >= json_array_size(positions));
     json_decref(acl);

@@ -15,7 +15,7 @@ struct span prepared_query_key(struct span name, struct arena *arena)
     return ARENA_JOIN(arena, SPAN(PREPARED_KEYS), catalog_escape_name(name, arena), SPAN("/"));
 }
 
-bool prepared_query_is_id(struct span text)
+bool prepared_query_text_is_uuid(struct span text)
 {
     for (size_t i = 0; i < text.len; i++)
         if (i == 8 || i == 13 || i == 18 || i == 23 ? text.data[i] != '-'
@@ -82,7 +82,7 @@ bool prepared_query_decode(const struct kv_version *record, struct arena *arena,
                                  .modified = record->mod_revision };
     if (out->ttl.len && duration_parse_ms(out->ttl, DURATION_GO, &ttl_ms))
         out->ttl_s = ttl_ms / 1000 < INT32_MAX ? (uint32_t)(ttl_ms / 1000) : INT32_MAX;
-    return prepared_query_is_id(out->id) &&
+    return prepared_query_text_is_uuid(out->id) &&
            span_equal(prepared_query_key(out->name, arena), kv_key(record));
 }
 
@@ -90,7 +90,7 @@ bool prepared_query_find_by_id(const struct kv *kv, struct span id, struct arena
                                struct prepared_query *out)
 {
     struct kv_range_result all;
-    if (!prepared_query_is_id(id))
+    if (!prepared_query_text_is_uuid(id))
         return false;
     struct span front =
         ARENA_JOIN(arena, SPAN(PREPARED_VALUE_FRONT), catalog_escape_name(id, arena));
@@ -177,7 +177,7 @@ bool prepared_query_resolve(const struct kv *kv, struct span name, struct arena 
         return false;
     /* A template cannot be run by ID, because its variables are filled in from the requested
      * name. */
-    if (prepared_query_is_id(name))
+    if (prepared_query_text_is_uuid(name))
         return prepared_query_find_by_id(kv, name, arena, out) && !out->is_template;
     for (size_t len = name.len + 1; len-- > 0;) {
         const struct kv_version *v =
@@ -213,12 +213,12 @@ bool prepared_query_matches_instance(const struct prepared_query *q,
         return false;
     for (size_t k = 0; k < q->tags.n; k++) {
         bool forbidden = span_starts(q->tags.items[k], SPAN("!"));
-        if (catalog_has_tag(i, span_from(q->tags.items[k], forbidden)) == forbidden)
+        if (catalog_instance_has_tag(i, span_from(q->tags.items[k], forbidden)) == forbidden)
             return false;
     }
     arena_reset(scratch);
     if (q->service_meta.n)
-        catalog_read_instance(i, scratch, &own);
+        catalog_read_instance_record(i, scratch, &own);
     if (q->node_meta.n)
         catalog_read_agent_record(i->agent, scratch, &host);
     return has_pairs(&own, q->service_meta) && has_pairs(&host, q->node_meta);

@@ -10,7 +10,7 @@ bool sync_can_serve_catch_up(const struct region_state *s, uint32_t group)
     const struct group *g = &s->groups[group];
     if (g->voids || s->table->renewing)
         return false;
-    if (regions_is_joining(s->table, group))
+    if (regions_local_region_is_joining_group(s->table, group))
         return g->applied.n > 0;
     /* After sharing a prefix, do not serve anti-entropy until we have replicated the keys that
      * already existed there. Anti-entropy sends a key's history only if the key has a replicated
@@ -32,7 +32,8 @@ void region_encode_heartbeat(const struct region_state *s, struct span to, struc
     buf_open(&heads, out->alloc);
     for (size_t i = 0; s && i < state_table(s)->n_groups; i++) {
         uint32_t group = state_table(s)->groups[i].id;
-        if (!region_self_is_in_group(s, group) || !region_in_group(state_table(s), to, group))
+        if (!region_self_is_in_replication_group(s, group) ||
+            !region_is_in_replication_group(state_table(s), to, group))
             continue;
         buf_u8(out, (uint8_t)group);
         buf_u8(out, sync_can_serve_catch_up(s, group));
@@ -92,8 +93,8 @@ static bool shares_group(const struct region_sync *y, const struct peer *p, uint
 {
     const struct region_state *s = *y->state;
     return s && p && group <= REGION_GROUPS_MAX && p->groups[group].told &&
-           region_self_is_in_group(s, group) &&
-           region_in_group(state_table(s), name_of(&p->name), group);
+           region_self_is_in_replication_group(s, group) &&
+           region_is_in_replication_group(state_table(s), name_of(&p->name), group);
 }
 
 bool sync_peer_has_same_region_table(const struct region_sync *y, const struct peer *p,
@@ -107,7 +108,7 @@ static int64_t covered_ms(const struct region_sync *y, const struct peer *p, uin
 {
     const struct peer_group *g = &p->groups[group];
     bool covered = p->timed && shares_group(y, p, group) && !g->forked && !g->comparing &&
-                   region_has_applied_vector(*y->state, group, &g->heads.applied);
+                   region_has_applied_version_vector(*y->state, group, &g->heads.applied);
     return covered && p->state_ms > g->covered_ms ? p->state_ms : g->covered_ms;
 }
 
@@ -125,7 +126,7 @@ bool sync_caught_up_with_peer(const struct region_sync *y, const struct peer *p,
 bool sync_lookup_history_hash(const struct region_sync *y, uint32_t group, uint64_t origin,
                               uint64_t number, uint64_t *out)
 {
-    const struct row *row = region_find_stream(*y->state, group, origin);
+    const struct row *row = region_find_writer_state(*y->state, group, origin);
     uint64_t applied = region_vector_get(region_applied_version_vector(*y->state, group), origin);
     *out = 0;
     if (!row || !number)
@@ -141,8 +142,8 @@ bool sync_lookup_history_hash(const struct region_sync *y, uint32_t group, uint6
     return *out != 0;
 }
 
-bool sync_history_hash_differs(const struct region_sync *y, uint32_t group, uint64_t origin,
-                               struct tail tail)
+bool sync_history_hash_differs_from_local(const struct region_sync *y, uint32_t group,
+                                          uint64_t origin, struct history_position tail)
 {
     uint64_t chain;
     return tail.chain && sync_lookup_history_hash(y, group, origin, tail.number, &chain) &&
@@ -166,17 +167,17 @@ static bool record_is_unverified(const struct region_sync *y, uint32_t group, ui
  * assume a fork if we have lost the hash to compare, because no other region could detect that our
  * disk was rolled back. renew.c calls that case BRANCH_UNKNOWN. */
 static bool may_have_forked(const struct region_sync *y, uint32_t group, uint64_t origin,
-                            struct tail tail)
+                            struct history_position tail)
 {
     const struct region_state *s = *y->state;
-    return sync_history_hash_differs(y, group, origin, tail) ||
+    return sync_history_hash_differs_from_local(y, group, origin, tail) ||
            (s->rewind_rules && origin == s->table->origin && !s->table->renewing &&
             tail.number < region_vector_get(&s->groups[group].applied, origin) &&
             record_is_unverified(y, group, origin, tail.number));
 }
 
 uint64_t sync_find_diverged_writer(const struct region_sync *y, uint32_t group,
-                                   const struct heads *heads)
+                                   const struct replication_positions *heads)
 {
     uint64_t origin = 0, own = (*y->state)->table->origin;
     for (const struct head *h = heads->items; h < heads->items + heads->n && origin != own; h++)
@@ -191,14 +192,14 @@ uint64_t sync_find_diverged_writer(const struct region_sync *y, uint32_t group,
 static bool is_copying(const struct region_state *s, const struct peer *p, uint32_t group)
 {
     const struct region_table *t = state_table(s);
-    for (const struct region_rule *rule = t->rules; rule < t->rules + t->n_rules; rule++)
+    for (const struct region_prefix_rule *rule = t->rules; rule < t->rules + t->n_rules; rule++)
         if (rule->group == group && span_equal(rule->founder, name_of(&p->name)) &&
             !region_is_initial_sync_done(s->table, rule))
             return true;
     return false;
 }
 
-static void receive_group_heads(struct region_sync *y, struct peer *p, struct take *in)
+static void receive_group_heads(struct region_sync *y, struct peer *p, struct decoder *in)
 {
     uint32_t group = decoder_read_byte(in, REGION_GROUPS_MAX);
     struct peer_group *g = &p->groups[group];
@@ -224,7 +225,8 @@ static void receive_group_heads(struct region_sync *y, struct peer *p, struct ta
     if (g->comparing || g->forked || !region_vector_dominates(&g->heads.applied, &g->counted)) {
         g->counted_epoch = g->counted.n = 0;
         buf_reset(&g->waiting);
-    } else if (!g->waiting.len || region_has_applied_vector(*y->state, group, &g->heads.applied)) {
+    } else if (!g->waiting.len ||
+               region_has_applied_version_vector(*y->state, group, &g->heads.applied)) {
         buf_reset(&g->waiting);
         buf_span(&g->waiting, bytes);
     }
@@ -244,7 +246,7 @@ enum err region_sync_on_heartbeat(struct region_sync *y, struct span from, struc
     }
     p->timed = false;
     arena_reset(&p->arena);
-    struct take in = { .rest = arena_copy(&p->arena, beat) };
+    struct decoder in = { .rest = arena_copy(&p->arena, beat) };
     if (decoder_read_byte(&in, BEAT_FORMAT) != BEAT_FORMAT)
         return ERR_CORRUPT;
     p->origin = decoder_read_u64(&in);
@@ -294,9 +296,9 @@ bool region_sync_may_receive(const struct region_sync *y, struct span region, ui
     const struct region_state *s = *y->state;
     if (!region_sync_may_send(y, region, group) || !region_can_apply_records(s, group))
         return false;
-    const struct heads *h = &sync_peer_find(y, region)->groups[group].heads;
+    const struct replication_positions *h = &sync_peer_find(y, region)->groups[group].heads;
     uint64_t own = s->table->origin;
-    return region_has_applied_vector(s, group, &h->stable) &&
+    return region_has_applied_version_vector(s, group, &h->stable) &&
            region_vector_get(&h->applied, own) <= region_vector_get(&s->groups[group].applied, own);
 }
 
@@ -331,7 +333,7 @@ struct region_peer_status region_sync_get_peer_status(const struct region_sync *
         out.differs = out.differs || (p->groups[group].differs && p->groups[group].told);
     }
     for (size_t i = 0; i < state_table(s)->n_ended; i++) {
-        const struct region_ended *e = &state_table(s)->ended[i];
+        const struct region_retired_writer *e = &state_table(s)->ended[i];
         uint64_t wrote = region_vector_get(&p->groups[e->group].wrote, e->origin);
         /* Records discarded after a fork were written again under a new writer id, so they are not
          * lost. */
@@ -357,7 +359,7 @@ static bool has_unverified_position(const struct region_sync *y, uint32_t group,
 {
     const struct group *g = &(*y->state)->groups[group];
     for (size_t i = 0; i < theirs->n; i++) {
-        struct region_dot dot = theirs->items[i];
+        struct region_record_id dot = theirs->items[i];
         if (dot.number < region_vector_get(&g->applied, dot.origin) &&
             record_is_unverified(y, group, dot.origin, dot.number))
             return true;
@@ -372,11 +374,11 @@ static void count_pending_heads(struct region_sync *y, struct peer_group *g, uin
 {
     const struct region_state *s = *y->state;
     struct arena arena;
-    struct heads h;
+    struct replication_positions h;
     arena_open_small(&arena, y->alloc);
     bool good = replication_positions_decode(buf_all(&g->waiting), &arena, &h) &&
                 h.epoch == state_table(s)->epoch;
-    bool arrived = good && region_has_applied_vector(s, group, &h.applied);
+    bool arrived = good && region_has_applied_version_vector(s, group, &h.applied);
     if (arrived && !sync_find_diverged_writer(y, group, &h) &&
         !has_unverified_position(y, group, &h.applied)) {
         region_vector_copy(&g->counted, y->alloc, &h.applied);
@@ -395,7 +397,7 @@ static bool lower_to_peer_minimum(struct region_sync *y, uint32_t group, struct 
     bool all = true;
     for (size_t i = 0; i < y->peers.n; i++) {
         struct peer_group *g = &y->peers.items[i]->groups[group];
-        if (!region_in_group(t, name_of(&y->peers.items[i]->name), group))
+        if (!region_is_in_replication_group(t, name_of(&y->peers.items[i]->name), group))
             continue;
         if (g->told && g->waiting.len)
             count_pending_heads(y, g, group);
@@ -414,7 +416,7 @@ void sync_advance_stable_vector(struct region_sync *y, uint32_t group)
     const struct region_state *s = *y->state;
     const struct group *g = &s->groups[group];
     struct region_vector v = { 0 };
-    if (!region_self_is_in_group(s, group) || region_is_catching_up(s, group) ||
+    if (!region_self_is_in_replication_group(s, group) || region_is_catching_up(s, group) ||
         anti_entropy_group_under_repair(y) == group)
         return;
     region_vector_copy(&v, y->alloc, &g->applied);

@@ -46,7 +46,7 @@ static bool lacks_final_records(const struct region_state *s, uint32_t group,
                                 const struct region_vector *v)
 {
     const struct region_table *t = state_table(s);
-    for (const struct region_ended *e = t->ended; e < t->ended + t->n_ended; e++)
+    for (const struct region_retired_writer *e = t->ended; e < t->ended + t->n_ended; e++)
         if (e->group == group &&
             region_vector_get(&s->groups[group].applied, e->origin) < e->last &&
             (!v || region_vector_get(v, e->origin) == e->last))
@@ -72,8 +72,8 @@ static bool is_outdated_source(const struct region_sync *y, const struct peer_gr
         if (!p->groups[group].told || y->now_ms - p->heard_ms > SYNC_SILENT_MS)
             continue;
         for (size_t j = 0; j < stable->n; j++) {
-            struct region_dot dot = stable->items[j];
-            uint64_t needed = region_dependency_record_number(s, group, dot);
+            struct region_record_id dot = stable->items[j];
+            uint64_t needed = region_required_record_for_dependency(s, group, dot);
             if (needed > region_vector_get(&source->heads.applied, dot.origin) &&
                 needed > region_vector_get(&s->groups[group].applied, dot.origin))
                 return true;
@@ -87,7 +87,7 @@ static int source_score(const struct region_sync *y, const struct peer_group *g,
 {
     const struct region_state *s = *y->state;
     bool waited = y->needy_ms[group] && y->now_ms - y->needy_ms[group] > SOURCE_WAIT_MS;
-    if (regions_is_joining(s->table, group)) {
+    if (regions_local_region_is_joining_group(s->table, group)) {
         bool outdated = is_outdated_source(y, g, group);
         if (outdated && y->now_ms - y->needy_ms[group] < NEWER_SOURCE_WAIT_MS)
             return 0;
@@ -99,9 +99,9 @@ static int source_score(const struct region_sync *y, const struct peer_group *g,
                    ? 1 + 4 * covers + 2 * !outdated + !g->comparing
                    : 0;
     }
-    if (region_has_applied_vector(s, group, &g->heads.applied))
+    if (region_has_applied_version_vector(s, group, &g->heads.applied))
         return 0;
-    return g->gone || !region_has_applied_vector(s, group, &g->heads.stable) ||
+    return g->gone || !region_has_applied_version_vector(s, group, &g->heads.stable) ||
            (waited && lacks_final_records(s, group, &g->heads.applied));
 }
 
@@ -114,7 +114,7 @@ static void handle_no_source(struct region_sync *y, uint32_t group)
     bool alone = true, all = true, waited = y->now_ms - y->needy_ms[group] > SYNC_SILENT_MS;
     for (size_t i = 0; i < y->peers.n; i++) {
         struct peer *p = y->peers.items[i];
-        if (!region_in_group(state_table(s), name_of(&p->name), group))
+        if (!region_is_in_replication_group(state_table(s), name_of(&p->name), group))
             continue;
         alone = false;
         all = all && sync_peer_has_same_region_table(y, p, group) && p->groups[group].comparing;
@@ -131,7 +131,7 @@ static void handle_no_source(struct region_sync *y, uint32_t group)
 static void compare_if_needed(struct region_sync *y, uint32_t group)
 {
     const struct region_state *s = *y->state;
-    bool joining = regions_is_joining(s->table, group), source = false;
+    bool joining = regions_local_region_is_joining_group(s->table, group), source = false;
     struct peer *best = NULL;
     int most = 0;
     if (!joining && !lacks_final_records(s, group, NULL))
@@ -151,7 +151,8 @@ static void compare_if_needed(struct region_sync *y, uint32_t group)
     }
     /* The peer's stable vector lists the records that all regions, including ours, have confirmed.
      * If we lack any of them now, count a disk rollback. */
-    if (best && !joining && !region_has_applied_vector(s, group, &best->groups[group].heads.stable))
+    if (best && !joining &&
+        !region_has_applied_version_vector(s, group, &best->groups[group].heads.stable))
         y->status.rollbacks++;
     if (best)
         anti_entropy_start(y, best, group, false);
@@ -170,7 +171,7 @@ static void repair_if_due(struct region_sync *y, uint32_t group)
     }
 }
 
-void catch_up_start_if_needed(struct region_sync *y)
+void anti_entropy_start_if_needed(struct region_sync *y)
 {
     const struct region_state *s = *y->state;
     const struct region_table *t = state_table(s);
@@ -188,7 +189,7 @@ void catch_up_start_if_needed(struct region_sync *y)
         /* Abandon a comparison that failed or that a previous leader began. */
         if (s->groups[group].comparison)
             sync_propose(y, (struct region_command){ .kind = REGION_DO_COMPARE, .group = group });
-        else if (region_self_is_in_group(s, group))
+        else if (region_self_is_in_replication_group(s, group))
             compare_if_needed(y, group);
     }
     for (size_t i = 0; i < t->n_groups && !y->pending; i++)

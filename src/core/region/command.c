@@ -16,7 +16,7 @@ void region_command_encode(const struct region_command *c, struct buf *out)
 
 bool region_command_decode(struct span *bytes, struct region_command *out)
 {
-    struct take in = { .rest = *bytes };
+    struct decoder in = { .rest = *bytes };
     out->kind = decoder_read_byte(&in, REGION_DO_KINDS - 1);
     out->flag = decoder_read_byte(&in, 1);
     out->group = decoder_read_byte(&in, REGION_GROUPS_MAX);
@@ -48,7 +48,7 @@ static uint64_t last_applied_number(void *state, uint32_t group, uint64_t origin
 
 static uint64_t last_chain_hash(void *state, uint32_t group, uint64_t origin)
 {
-    return region_last_chain_hash(state, group, origin);
+    return region_get_hash_of_applied_records(state, group, origin);
 }
 
 /* Records the cluster id and the seal key's fingerprint that the command carries. A cluster
@@ -62,7 +62,8 @@ static void record_cluster_identity(struct execution *x)
         s->table->proof = x->c->proof;
     if (!x->c->cluster)
         return;
-    if (s->cluster != x->c->cluster && s->cluster && region_self_is_in_group(s, AUTH_GROUP))
+    if (s->cluster != x->c->cluster && s->cluster &&
+        region_self_is_in_replication_group(s, AUTH_GROUP))
         region_table_freeze_writes(s->table, REGION_END_RESTORED, x->now_ms);
     s->cluster = x->c->cluster;
 }
@@ -103,7 +104,7 @@ enum err region_validate_prefix_rule_change(struct region_state *s, const struct
     return err ? err : regions_dry_run_prefix_rule_change(s->table, &change, arena);
 }
 
-static enum err apply_table_change(struct execution *x, const struct regions_context *around)
+static enum err apply_table_change(struct execution *x, const struct regions_callbacks *around)
 {
     struct region_change c;
     if (region_change_decode(x->c->bytes, x->arena, &c) != ERR_OK)
@@ -121,33 +122,34 @@ static enum err apply_table_change(struct execution *x, const struct regions_con
     if (c.kind == REGION_CHANGE_REMOVE && span_equal(c.name, regions_local_name(x->s->table)) &&
         !all_delivered(x->s))
         return ERR_REGION_SELF;
-    return regions_apply_change(x->s->table, &c, x->arena, around);
+    return regions_apply_table_change(x->s->table, &c, x->arena, around);
 }
 
 static enum err do_table(struct execution *x)
 {
     struct region_state *s = x->s;
     uint64_t epoch = state_table(s)->epoch, origin = s->table->origin;
-    uint64_t cut = state_table(s)->cut, confirmed = region_last_confirmed_cut(s);
-    struct era_carry eras = failover_epoch_save_for_rule_change(s, x->arena);
+    uint64_t cut = state_table(s)->cut, confirmed = region_last_confirmed_rule_change_time(s);
+    struct saved_failover_epoch eras = failover_epoch_save_for_rule_change(s, x->arena);
     bool new_cluster = epoch && s->cluster && x->c->cluster && s->cluster != x->c->cluster;
     record_cluster_identity(x);
-    struct before_table before = {
+    struct state_before_table_change before = {
         origin, x->c->number, s->table->renewing == REGION_END_RESTORED && !s->table->reissuing
     };
-    struct regions_context around = { s,          region_prefix_has_keys, last_applied_number,
-                                      s->cluster, last_chain_hash,        x->now_ms,
-                                      x->c->flag };
+    struct regions_callbacks around = { s,          region_prefix_has_keys, last_applied_number,
+                                        s->cluster, last_chain_hash,        x->now_ms,
+                                        x->c->flag };
     enum err err = x->c->kind == REGION_DO_CHANGE
                        ? apply_table_change(x, &around)
                        : regions_gossip_apply(s->table, x->c->bytes, x->arena, &around);
     if (epoch != state_table(s)->epoch || origin != s->table->origin)
-        writer_id_on_region_table_change(s,
-                                         s->recovery_rules ? before : (struct before_table){ 0 });
+        writer_id_on_region_table_change(
+            s, s->recovery_rules ? before : (struct state_before_table_change){ 0 });
     /* A backup may predate the region's current writer id or its rejoin. That is no fork, because
      * the restored cluster has written nothing. */
     if (s->table->restore_rules && (new_cluster || before.restored) &&
-        s->table->renewing != REGION_END_RESTORED && region_self_is_in_group(s, AUTH_GROUP))
+        s->table->renewing != REGION_END_RESTORED &&
+        region_self_is_in_replication_group(s, AUTH_GROUP))
         region_table_freeze_writes(s->table, REGION_END_RESTORED, around.now_ms);
     if (cut != state_table(s)->cut) {
         /* Skip the check for our own change. It takes effect at once only in a sole region, which
@@ -165,7 +167,7 @@ static enum err do_table(struct execution *x)
 static enum err do_move(struct execution *x)
 {
     struct region_state *s = x->s;
-    struct region_move m;
+    struct region_home_move m;
     uint32_t group;
     bool home;
     if (region_home_move_decode(x->c->bytes, &m) != ERR_OK)
@@ -178,8 +180,9 @@ static enum err do_move(struct execution *x)
      * before the old home region's last writes. */
     if (m.kind == REGION_MOVE_TAKE && region_is_catching_up(s, group))
         return ERR_REGION_JOINING;
-    const struct region_rule *rule = region_get_prefix_rule(state_table(s), m.prefix);
-    struct span earlier_home = arena_copy(x->arena, regions_get_home(s->table, rule).region);
+    const struct region_prefix_rule *rule = region_get_prefix_rule(state_table(s), m.prefix);
+    struct span earlier_home =
+        arena_copy(x->arena, regions_get_home_region_status(s->table, rule).region);
     struct region_op ops[2] = { { .kind = home ? REGION_OP_HOME : REGION_OP_HAND,
                                   .body = arena_copy(x->arena, buf_all(&s->scratch)) } };
     size_t n = 1;
@@ -188,14 +191,15 @@ static enum err do_move(struct execution *x)
     if (m.kind == REGION_MOVE_FORCE && regions_are_all_upgraded(s->table))
         ops[n++] = region_build_forced_failover_op(s->table, m.prefix, x->arena);
     struct region_write_info about = { .time_ms = x->now_ms };
-    struct region_mark mark = region_write_record(s, group, region_next_hlc(s), ops, n, &about);
+    struct region_record_stamp mark =
+        region_write_replication_record(s, group, region_next_hlc(s), ops, n, &about);
     for (size_t i = 0; i < n; i++)
         region_apply_home_change_op(s, &ops[i], mark);
     if (starts_eras)
         failover_epoch_bump_past_key_versions(s, rule, x->now_ms);
     if (m.kind == REGION_MOVE_TAKE)
         failover_epoch_bump_after_data_loss(s, rule, earlier_home, x->now_ms);
-    revocation_enforce_all(s, NULL);
+    revocation_remove_all_revoked_grants(s, NULL);
     return ERR_OK;
 }
 
@@ -235,10 +239,10 @@ static enum err do_stable(struct execution *x)
 {
     struct region_state *s = x->s;
     struct group *g = &s->groups[x->c->group];
-    struct take in = { x->c->bytes, x->arena, false };
+    struct decoder in = { x->c->bytes, x->arena, false };
     struct region_vector v;
-    region_vector_read(&in, &v);
-    if (!decoder_is_complete(&in) || x->c->number != s->table->version ||
+    region_vector_read_from_decoder(&in, &v);
+    if (!decoder_consumed_all_input(&in) || x->c->number != s->table->version ||
         region_is_catching_up(s, x->c->group) || !region_vector_dominates(&g->applied, &v))
         return ERR_REGION_PENDING;
     region_advance_stable_vector(s, x->c->group, &v);
@@ -260,7 +264,7 @@ static enum err end_comparison(struct execution *x)
     struct region_vector before = { 0 };
     region_vector_copy(&before, x->s->alloc, &x->s->groups[AUTH_GROUP].applied);
     const struct region_table *t = state_table(x->s);
-    bool joins = regions_is_joining(x->s->table, x->c->group);
+    bool joins = regions_local_region_is_joining_group(x->s->table, x->c->group);
     enum err err = anti_entropy_finish_merge(x->s, x->c, x->arena);
     if (!err && joins)
         failover_epoch_bump_for_new_prefixes(x->s, x->now_ms);
@@ -268,7 +272,7 @@ static enum err end_comparison(struct execution *x)
         if (t->rules[i].group == x->c->group)
             failover_epoch_bump_after_data_loss(x->s, &t->rules[i], SPAN_NONE, x->now_ms);
     if (!err && x->c->group == AUTH_GROUP)
-        revocation_enforce_all(x->s, &before);
+        revocation_remove_all_revoked_grants(x->s, &before);
     region_vector_close(&before, x->s->alloc);
     return err;
 }
@@ -327,14 +331,15 @@ static enum err do_resume(struct execution *x)
 
 static enum err do_purge(struct execution *x)
 {
-    if (regions_removal_reason(x->s->table) != REGION_END_LEFT)
+    if (regions_local_region_removal_reason(x->s->table) != REGION_END_LEFT)
         return ERR_REGION_PENDING;
     region_purge_shared_keys(x->s, x->now_ms, x->arena);
     return ERR_OK;
 }
 
-struct region_done region_execute_command(struct region_state *s, const struct region_command *c,
-                                          int64_t now_ms, struct arena *arena)
+struct region_command_result region_execute_command(struct region_state *s,
+                                                    const struct region_command *c, int64_t now_ms,
+                                                    struct arena *arena)
 {
     enum { ANYWHERE, IN_TABLE, IN_GROUP };
     static const struct {
@@ -363,12 +368,14 @@ struct region_done region_execute_command(struct region_state *s, const struct r
     };
     struct execution x = { s, c, now_ms, arena, REGION_APPLIED };
     uint8_t needs = kinds[c->kind].needs;
-    if (needs != ANYWHERE && !region_self_is_in_group(s, needs == IN_GROUP ? c->group : AUTH_GROUP))
-        return (struct region_done){ .err = regions_current_table(s->table) ? ERR_REGION_ABSENT
-                                                                            : ERR_REGION_NONE };
+    if (needs != ANYWHERE &&
+        !region_self_is_in_replication_group(s, needs == IN_GROUP ? c->group : AUTH_GROUP))
+        return (struct region_command_result){ .err = regions_current_table(s->table)
+                                                          ? ERR_REGION_ABSENT
+                                                          : ERR_REGION_NONE };
     s->command_ms = now_ms;
     enum err err = kinds[c->kind].run(&x);
     s->command_ms = 0;
-    crdt_flush_pending_recompute(s, SPAN_NONE);
-    return (struct region_done){ err, x.outcome, s->began };
+    crdt_store_merged_value_of_previous_key(s, SPAN_NONE);
+    return (struct region_command_result){ err, x.outcome, s->began };
 }

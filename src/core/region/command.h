@@ -15,7 +15,8 @@ enum region_command_kind {
      * the table version on which the leader based the change. */
     REGION_DO_CHANGE = 1,
     /* Applies another region's gossip about the region table. bytes: the message; flag: adopt the
-     * sender's table after a split brain; number: from region_sync_find_groups_that_may_fork. */
+     * sender's table after a split brain; number: from
+     * region_sync_find_possibly_diverged_groups. */
     REGION_DO_GOSSIP,
     /* Sets the clock that timestamps replicated writes to the leader's time, which the command
      * carries. */

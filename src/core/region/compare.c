@@ -40,8 +40,8 @@ struct comparison {
     uint64_t jumps, entries;
     struct arena arena;
     struct region_vector theirs, their_stable;
-    struct verification verification;
-    struct region_pin *pin;
+    struct history_check verification;
+    struct region_snapshot *pin;
     struct {
         size_t rule, budget;
         struct span next; /* the key at which the scan continues */
@@ -100,7 +100,7 @@ static bool window_open(const struct region_sync *y)
 static enum progress send_request(struct region_sync *y, enum message_kind kind, enum phase next)
 {
     sync_begin_request(y, kind);
-    sync_send_exchange_request(y);
+    sync_send_request_to_peer(y);
     y->comparison->phase = next;
     return WAITING;
 }
@@ -130,7 +130,7 @@ void anti_entropy_start(struct region_sync *y, struct peer *p, uint32_t group, b
     buf_u8(q, repair);
     buf_u8(q, !p->groups[group].source);
     buf_span(q, buf_all(&y->bytes));
-    sync_send_exchange_request(y);
+    sync_send_request_to_peer(y);
 }
 
 void anti_entropy_close(struct region_sync *y)
@@ -143,7 +143,7 @@ void anti_entropy_close(struct region_sync *y)
         struct buf *q = sync_begin_request(y, MESSAGE_CLOSE);
         if (c->asks_for_repair)
             buf_u8(q, 1);
-        sync_send_exchange_request(y);
+        sync_send_request_to_peer(y);
     }
     sync_begin_peer_exchange(y, NULL);
     /* Tombstone collection was paused during this comparison. Reset its timer, so that it runs
@@ -170,7 +170,7 @@ static enum progress step_opened(struct region_sync *y, struct comparison *c)
 {
     const struct region_state *s = *y->state;
     struct peer *p = y->exchange.peer;
-    struct heads h;
+    struct replication_positions h;
     if (!replication_positions_decode(y->exchange.in.rest, &c->arena, &h) ||
         h.epoch != state_table(s)->epoch || sync_find_diverged_writer(y, c->group, &h))
         return FAILED;
@@ -185,7 +185,7 @@ static enum progress step_opened(struct region_sync *y, struct comparison *c)
     p->clock_ahead = region_clock_skew_wait_ms(s, h.last_hlc, y->wall_ms) > 0;
     if (p->clock_ahead)
         return FAILED;
-    c->verification = (struct verification){
+    c->verification = (struct history_check){
         .source = p, .group = c->group, .theirs = h, .deadline_ms = y->now_ms + SYNC_OPEN_MS
     };
     propose(y, REGION_DO_COMPARE, 0, y->exchange.in.rest);
@@ -194,7 +194,7 @@ static enum progress step_opened(struct region_sync *y, struct comparison *c)
 
 static enum progress step_begun(struct region_sync *y, struct comparison *c)
 {
-    if (!history_check_step(y, &c->verification))
+    if (!history_check_run_step(y, &c->verification))
         return WAITING;
     y->status.unverified += c->verification.unverified.n > 0;
     c->pin = region_snapshot_open(*y->state, c->group);
@@ -208,7 +208,7 @@ static bool visit_stray(void *context, struct span key, const struct kv_version 
     struct region_sync *y = context;
     const struct region_state *s = *y->state;
     struct comparison *c = y->comparison;
-    const struct region_rule *rule = &state_table(s)->rules[c->strays.rule];
+    const struct region_prefix_rule *rule = &state_table(s)->rules[c->strays.rule];
     if (!span_starts(key, rule->prefix))
         return false;
     if (!window_open(y) || !c->strays.budget--) {
@@ -219,7 +219,7 @@ static bool visit_stray(void *context, struct span key, const struct kv_version 
         return true;
     struct entry here = region_entry_from_kv_version(s, v),
                  none = { .key = key, .time_ms = y->wall_ms };
-    if (!region_entry_is_orphaned(s, &here))
+    if (!region_entry_is_unknown_to_replication(s, &here))
         return true;
     if (s->failover_rules) {
         propose_for(y, &here, REGION_DO_LEFTOVER, REGION_KEY, key);
@@ -238,12 +238,14 @@ static enum progress step_save_strays(struct region_sync *y, struct comparison *
     enum { STEP_KEYS = 1024 };
     const struct region_state *s = *y->state;
     const struct region_table *t = state_table(s);
-    bool due = s->failover_rules || (!c->repair && regions_is_joining(s->table, c->group));
+    bool due = s->failover_rules ||
+               (!c->repair && regions_local_region_is_joining_group(s->table, c->group));
     c->strays.budget = STEP_KEYS;
     for (; due && c->strays.rule < t->n_rules; c->strays.rule++) {
-        const struct region_rule *rule = &t->rules[c->strays.rule];
+        const struct region_prefix_rule *rule = &t->rules[c->strays.rule];
         bool compared = rule->group == c->group && !keys_is_reserved(rule->prefix);
-        bool foreign = c->group == AUTH_GROUP && !region_self_is_in_group(s, rule->group);
+        bool foreign =
+            c->group == AUTH_GROUP && !region_self_is_in_replication_group(s, rule->group);
         struct span from = c->strays.next.len ? c->strays.next : rule->prefix;
         c->strays.next = SPAN_NONE;
         if (compared || foreign)
@@ -275,7 +277,7 @@ static enum progress send_digests(struct region_sync *y, struct comparison *c, b
     buf_u8(q, (uint8_t)c->bits);
     for (size_t i = 0; i < n; i++)
         buf_u64(q, digests[i]);
-    sync_send_exchange_request(y);
+    sync_send_request_to_peer(y);
     c->phase = DIGESTED;
     return WAITING;
 }
@@ -301,7 +303,7 @@ static enum progress step_send_hashes(struct region_sync *y, struct comparison *
 {
     /* Wait for records that are still in transit, so that a repair does not mistake their absence
      * for corruption. */
-    if (c->repair && !region_has_applied_vector(*y->state, c->group, &c->theirs))
+    if (c->repair && !region_has_applied_version_vector(*y->state, c->group, &c->theirs))
         return y->now_ms - y->exchange.asked_ms > SYNC_SILENT_MS ? FAILED : WAITING;
     if (c->sent == c->hashes.n)
         return send_request(y, MESSAGE_ENTRIES, RECEIVING);
@@ -310,7 +312,7 @@ static enum progress step_send_hashes(struct region_sync *y, struct comparison *
          c->sent++)
         if (c->differs.data[comparison_bucket_index(c->hashes.items[c->sent], c->bits)])
             buf_u64(q, c->hashes.items[c->sent]);
-    sync_send_exchange_request(y);
+    sync_send_request_to_peer(y);
     return WAITING;
 }
 
@@ -353,7 +355,7 @@ static void keep_unverified_entry(struct region_sync *y, const struct entry *the
     if (!c->verification.unverified.n)
         return;
     struct entry here = region_entry_find(s, theirs->space, theirs->key);
-    if (!history_source_may_have_missed_entry(y, &c->verification, &here) ||
+    if (!history_check_peer_may_have_missed_entry(y, &c->verification, &here) ||
         region_entry_compare(s, theirs, &here) <= 0 ||
         !conflict_encode_entry(s, c->group, &here, theirs, sync_get_scratch_buffer(y)))
         return;
@@ -379,7 +381,7 @@ static bool source_is_outdated(const struct region_state *s, const struct compar
 /* Proposes the entries of a reply. The reply's last byte says whether more entries follow. */
 static enum progress step_receive_entries(struct region_sync *y, struct comparison *c)
 {
-    struct take *in = &y->exchange.in;
+    struct decoder *in = &y->exchange.in;
     while (in->rest.len > 1) {
         struct span bytes = in->rest;
         struct entry e;
@@ -410,11 +412,11 @@ static enum progress step_receive_entries(struct region_sync *y, struct comparis
 
 static enum progress step_receive_lacks(struct region_sync *y, struct comparison *c)
 {
-    struct take *in = &y->exchange.in;
+    struct decoder *in = &y->exchange.in;
     while (in->rest.len > sizeof(uint64_t))
         map_set(&c->lacked, decoder_read_u64(in), c);
     bool more = decoder_read_byte(in, 1);
-    if (!decoder_is_complete(in) || c->lacked.n > c->hashes.n)
+    if (!decoder_consumed_all_input(in) || c->lacked.n > c->hashes.n)
         return FAILED;
     if (more)
         return send_request(y, MESSAGE_LACKS, LISTING_LACKS);
@@ -437,7 +439,7 @@ static struct entry replacement_entry(struct region_sync *y, const struct entry 
     /* If our entry was replicated under the prefix's previous sharing rule, the source once had it
      * too, and so must have deleted it. Replace it with a tombstone, so that no conflict is stored.
      * reshare.c later removes that tombstone. */
-    if (region_entry_synced_under_old_rule(*y->state, &here) && c->theirs.n &&
+    if (region_entry_synced_under_old_prefix_rule(*y->state, &here) && c->theirs.n &&
         !region_copy_is_doubtful(*y->state, region_entry_find_prefix_rule(*y->state, &here))) {
         next.there = THERE_DELETED;
         next.hlc = here.hlc;
@@ -512,13 +514,14 @@ static void abandon_branch(struct region_sync *y, uint32_t group)
 {
     const struct region_state *s = *y->state;
     uint64_t origin = decoder_read_u64(&y->exchange.in), theirs = decoder_read_u64(&y->exchange.in);
-    const struct region_ended *e = region_find_retired_writer_id(state_table(s), group, origin);
+    const struct region_retired_writer *e =
+        region_find_retired_writer_id(state_table(s), group, origin);
     if (e && theirs == e->chain)
-        sync_propose(y,
-                     (struct region_command){ .kind = REGION_DO_FORKED,
-                                              .group = group,
-                                              .origin = origin,
-                                              .chain = region_last_chain_hash(s, group, origin) });
+        sync_propose(y, (struct region_command){
+                            .kind = REGION_DO_FORKED,
+                            .group = group,
+                            .origin = origin,
+                            .chain = region_get_hash_of_applied_records(s, group, origin) });
 }
 
 static bool still_valid(const struct region_sync *y, const struct comparison *c)

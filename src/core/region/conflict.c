@@ -61,7 +61,8 @@ static bool deletion_may_be_undone(const struct region_state *s, uint32_t group,
                                    const struct entry *lost)
 {
     const struct group *g = &s->groups[group];
-    if (s->failover_rules && lost->fate == FATE_REVIEW && !region_self_is_in_group(s, group))
+    if (s->failover_rules && lost->fate == FATE_REVIEW &&
+        !region_self_is_in_replication_group(s, group))
         return true;
     return s->rewind_rules && lost->fate && g->comparison &&
            !region_vector_dominates(&g->theirs, &g->applied);
@@ -81,15 +82,15 @@ static bool is_bookkeeping(const struct region_state *s, struct span key)
 static bool takes_effect(const struct region_state *s, uint32_t group, const struct entry *lost,
                          const struct entry *won)
 {
-    if (region_copy_is_redundant(s, lost, won))
+    if (region_losing_entry_is_redundant_copy(s, lost, won))
         return true;
     if (!regions_are_all_upgraded(s->table) || lost->space == REGION_PART)
         return false;
     if (lost->space == REGION_KEY && is_bookkeeping(s, lost->key))
         return true;
     if (s->denylist_rules && lost->space == REGION_KEY && region_is_denylist_key(lost->key))
-        return !region_denylist_value_is_needed(lost->value, won->value, 0);
-    if (revocations_subsume_lost_secret_write(s, lost, won))
+        return !region_lost_denylist_value_revokes_more(lost->value, won->value, 0);
+    if (revocations_cover_losing_secret_write(s, lost, won))
         return true;
     if (lost->there != THERE_VALUE)
         return (won->there != THERE_VALUE && !deletion_may_be_undone(s, group, lost)) ||
@@ -168,7 +169,8 @@ static void add(struct region_state *s, uint32_t group, const struct entry *lost
     if (nothing_lost(lost, won) ||
         (!revoked_key && keyring_save_keys_of_losing_write(s, lost, won)) ||
         takes_effect(s, group, lost, won) ||
-        (lost->space == REGION_PART && !crdt_part_to_conflict(s, &write, won, may_exist)))
+        (lost->space == REGION_PART &&
+         !crdt_rewrite_losing_part_as_client_op(s, &write, won, may_exist)))
         return;
     /* Several regions can have had different local values for this key, and each value needs its
      * own conflict id. */

@@ -16,7 +16,7 @@ bool region_is_denylist_key(struct span key)
            span_starts(key, keys_prefix(KEYS_MESH_REVOKED));
 }
 
-bool region_denylist_value_is_needed(struct span lost, struct span current, int64_t now_ms)
+bool region_lost_denylist_value_revokes_more(struct span lost, struct span current, int64_t now_ms)
 {
     int64_t until_ms;
     if (!number_read(span_cut(&lost, ' '), &until_ms) || until_ms <= now_ms)
@@ -25,14 +25,14 @@ bool region_denylist_value_is_needed(struct span lost, struct span current, int6
     return !current.len || (immediate && memchr(current.data, ' ', current.len));
 }
 
-bool denylist_keeps_entry(const struct region_state *s, const struct entry *here,
-                          const struct entry *theirs)
+bool denylist_must_keep_local_entry(const struct region_state *s, const struct entry *here,
+                                    const struct entry *theirs)
 {
     /* Pass 0 as the current time, so that expired denylist entries are kept too. Only the home
      * region deletes them, after checking its clock. */
     return s->denylist_rules && here->fate == FATE_REVIEW && here->space == REGION_KEY &&
            region_is_denylist_key(here->key) &&
-           region_denylist_value_is_needed(here->value, theirs->value, 0);
+           region_lost_denylist_value_revokes_more(here->value, theirs->value, 0);
 }
 
 struct discarded {
@@ -57,16 +57,17 @@ static void rereplicate_list(struct region_state *s, enum keys_name list)
     kv_scan(s->kv, keys_prefix(list), 0, collect_discarded, &d);
     for (size_t i = 0; i < d.entries.n; i++) {
         struct entry *e = &d.entries.items[i];
-        region_stamp_new_entry(s, AUTH_GROUP, region_next_hlc(s), e);
+        region_set_entry_timestamp_and_record_id(s, AUTH_GROUP, region_next_hlc(s), e);
         struct region_op op = region_op_from_entry(e);
         region_entry_store(s, AUTH_GROUP, e);
-        region_write_record(s, AUTH_GROUP, e->hlc, &op, 1,
-                            &(struct region_write_info){ e->time_ms, e->author, SPAN_NONE });
+        region_write_replication_record(
+            s, AUTH_GROUP, e->hlc, &op, 1,
+            &(struct region_write_info){ e->time_ms, e->author, SPAN_NONE });
     }
     VEC_CLOSE(&d.entries, s->alloc);
 }
 
-void denylist_rereplicate(struct region_state *s)
+void denylist_replicate_entries_again(struct region_state *s)
 {
     if (!s->denylist_rules)
         return;

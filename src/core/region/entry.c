@@ -21,7 +21,7 @@ void region_entry_encode(const struct entry *e, struct buf *out)
     buf_sized(out, e->value);
 }
 
-void region_entry_decode(struct take *in, struct entry *out)
+void region_entry_decode(struct decoder *in, struct entry *out)
 {
     *out = (struct entry){ .space = decoder_read_byte(in, REGION_SPACES - 1) };
     out->there = decoder_read_byte(in, THERE_DELETED);
@@ -64,8 +64,8 @@ static void read_stamp(const struct region_state *s, struct kv_stamp stamp, stru
 struct kv_stamp region_entry_make_write_stamp(struct region_state *s, uint32_t group,
                                               const struct entry *e)
 {
-    return (struct kv_stamp){ e->hlc,
-                              e->number << ROW_BITS | region_add_stream(s, group, e->origin) };
+    return (struct kv_stamp){ e->hlc, e->number << ROW_BITS |
+                                          region_find_or_add_writer_state(s, group, e->origin) };
 }
 
 struct entry region_entry_from_kv_version(const struct region_state *s, const struct kv_version *v)
@@ -109,11 +109,12 @@ struct entry region_entry_find(const struct region_state *s, uint8_t space, stru
     return x ? region_entry_from_non_kv_item(s, x) : (struct entry){ .key = key, .space = space };
 }
 
-struct region_entry region_get_key_entry(const struct region_state *s, struct span key)
+struct region_key_metadata region_get_key_replication_metadata(const struct region_state *s,
+                                                               struct span key)
 {
     struct entry e = s ? region_entry_find(s, REGION_KEY, key) : (struct entry){ 0 };
-    return (struct region_entry){ e.hlc, e.origin, e.number, e.there == THERE_DELETED,
-                                  e.there == THERE_VALUE ? kv_get(s->kv, key, 0) : NULL };
+    return (struct region_key_metadata){ e.hlc, e.origin, e.number, e.there == THERE_DELETED,
+                                         e.there == THERE_VALUE ? kv_get(s->kv, key, 0) : NULL };
 }
 
 /* ---- ordering ---- */
@@ -121,7 +122,7 @@ struct region_entry region_get_key_entry(const struct region_state *s, struct sp
 uint32_t region_entry_group_id(const struct region_state *s, const struct entry *e)
 {
     if (e->space == REGION_PART) {
-        const struct region_rule *rule =
+        const struct region_prefix_rule *rule =
             region_find_prefix_rule_for_key(s->table, crdt_key_from_part_name(e->key));
         return rule && rule->type ? rule->group : 0;
     }
@@ -185,7 +186,7 @@ static void store_key(struct region_state *s, uint32_t group, const struct entry
 static void store_part(struct region_state *s, const struct entry *e)
 {
     region_begin_txn(s, e->time_ms, e->author);
-    crdt_flush_pending_recompute(s, crdt_key_from_part_name(e->key));
+    crdt_store_merged_value_of_previous_key(s, crdt_key_from_part_name(e->key));
 }
 
 void region_entry_store(struct region_state *s, uint32_t group, const struct entry *e)

@@ -47,7 +47,7 @@ struct region_op region_build_forced_failover_op(const struct regions *r, struct
 
 static uint64_t count_takeovers(const struct regions *r, struct span name)
 {
-    const struct home *h = region_find_home_of_prefix(r, name);
+    const struct prefix_home *h = region_find_home_of_prefix(r, name);
     uint64_t n = 0;
     for (size_t i = 0; h && i < r->turns.n; i++)
         n += &r->homes.items[r->turns.items[i].home] == h && r->turns.items[i].turn;
@@ -64,7 +64,7 @@ static uint64_t rank_of(const struct region_table *t, struct span name)
         rank += span_compare(t->regions[i].name, name) < 0;
     for (size_t i = 0; i < t->n_ended; i++) {
         struct span former = t->ended[i].name;
-        bool counts = span_compare(former, name) < 0 && region_find(t, former) < 0;
+        bool counts = span_compare(former, name) < 0 && region_find_index_by_name(t, former) < 0;
         for (size_t j = 0; counts && j < i; j++)
             counts = !span_equal(t->ended[j].name, former);
         rank += counts;
@@ -74,9 +74,9 @@ static uint64_t rank_of(const struct region_table *t, struct span name)
 
 /* Returns the key's sharing rule if only the home region writes the key and all regions support
  * eras (era.h). Otherwise returns NULL. */
-static const struct region_rule *rule_with_eras(const struct regions *r, struct span key)
+static const struct region_prefix_rule *rule_with_eras(const struct regions *r, struct span key)
 {
-    const struct region_rule *rule = region_find_prefix_rule_for_key(r, key);
+    const struct region_prefix_rule *rule = region_find_prefix_rule_for_key(r, key);
     if (!rule || rule->kind != REGION_HOME || !regions_are_all_upgraded(r))
         return NULL;
     int row = keys_find_reserved_prefix(key);
@@ -98,12 +98,12 @@ static const struct region_rule *rule_with_eras(const struct regions *r, struct 
 int64_t regions_get_key_failover_epoch(const struct regions *r, struct span key)
 {
     uint8_t bytes[REGION_PREFIX_MAX];
-    const struct region_rule *rule = rule_with_eras(r, key);
+    const struct region_prefix_rule *rule = rule_with_eras(r, key);
     if (!rule || !count_takeovers(r, marker_name(rule->prefix, bytes)))
         return 0;
     const struct region_table *t = &r->now.table;
     uint64_t era = (t->epoch + count_takeovers(r, rule->prefix)) * ERA_RANKS +
-                   rank_of(t, regions_get_home(r, rule).region);
+                   rank_of(t, regions_get_home_region_status(r, rule).region);
     return era < ERA_MAX ? (int64_t)era : ERA_MAX;
 }
 
@@ -111,13 +111,14 @@ static void write_takeover(struct region_state *s, uint32_t group, struct region
                            int64_t now_ms)
 {
     struct region_write_info about = { .time_ms = now_ms };
-    region_apply_home_change_op(s, &op,
-                                region_write_record(s, group, region_next_hlc(s), &op, 1, &about));
+    region_apply_home_change_op(
+        s, &op, region_write_replication_record(s, group, region_next_hlc(s), &op, 1, &about));
 }
 
 /* Makes the prefix use a separate range of version numbers for each home region (era.h), by
  * recording a forced move of its home. Does nothing if one is already recorded. */
-static void start_eras(struct region_state *s, const struct region_rule *rule, int64_t now_ms)
+static void start_eras(struct region_state *s, const struct region_prefix_rule *rule,
+                       int64_t now_ms)
 {
     uint8_t bytes[REGION_PREFIX_MAX];
     if (count_takeovers(s->table, marker_name(rule->prefix, bytes)))
@@ -130,7 +131,7 @@ static void start_eras(struct region_state *s, const struct region_rule *rule, i
  * lost writes, because it may have accepted some while it was cut off. */
 static bool may_have_lost_writes(const struct region_table *t, struct span name, uint32_t group)
 {
-    for (const struct region_ended *e = t->ended; e < t->ended + t->n_ended; e++)
+    for (const struct region_retired_writer *e = t->ended; e < t->ended + t->n_ended; e++)
         if (e->group == group && span_equal(e->name, name) && e->why != REGION_END_LEFT &&
             e->why != REGION_END_RESTAMPED)
             return true;
@@ -140,11 +141,12 @@ static bool may_have_lost_writes(const struct region_table *t, struct span name,
 /* It is enough to turn on separate version ranges (eras) for the prefix. If they are already on,
  * the prefix is already in a new era. That is because the data loss retired a writer id, which
  * raised the region table's version, and the era is computed from that version. */
-void failover_epoch_bump_after_data_loss(struct region_state *s, const struct region_rule *rule,
+void failover_epoch_bump_after_data_loss(struct region_state *s,
+                                         const struct region_prefix_rule *rule,
                                          struct span earlier_home, int64_t now_ms)
 {
     const struct regions *r = s->table;
-    struct region_home home = regions_get_home(r, rule);
+    struct region_home_status home = regions_get_home_region_status(r, rule);
     if (s->rewind_rules && regions_are_all_upgraded(r) && !r->renewing &&
         rule->kind == REGION_HOME && span_equal(home.region, regions_local_name(r)) &&
         !home.handed.len &&
@@ -156,11 +158,13 @@ void failover_epoch_bump_after_data_loss(struct region_state *s, const struct re
 /* Gives `e` a version number from the current range (era), which neither branch of the fork has
  * used. The range is new because the switch to a new writer id raised the region table's version,
  * from which the era is computed. */
-void failover_epoch_renumber_forked_write(struct region_state *s, struct entry *e, int64_t now_ms)
+void region_assign_new_version_to_diverged_write(struct region_state *s, struct entry *e,
+                                                 int64_t now_ms)
 {
     const struct regions *r = s->table;
-    const struct region_rule *rule = e->space == REGION_KEY ? rule_with_eras(r, e->key) : NULL;
-    if (!rule || !span_equal(regions_get_home(r, rule).region, regions_local_name(r)))
+    const struct region_prefix_rule *rule =
+        e->space == REGION_KEY ? rule_with_eras(r, e->key) : NULL;
+    if (!rule || !span_equal(regions_get_home_region_status(r, rule).region, regions_local_name(r)))
         return;
     start_eras(s, rule, now_ms);
     if (e->there != THERE_VALUE)
@@ -178,23 +182,24 @@ void failover_epoch_renumber_forked_write(struct region_state *s, struct entry *
 bool region_write_may_be_split_brain(const struct region_state *s, const struct entry *e)
 {
     uint8_t bytes[REGION_PREFIX_MAX];
-    const struct region_rule *rule = rule_with_eras(s->table, e->key);
+    const struct region_prefix_rule *rule = rule_with_eras(s->table, e->key);
     if (!rule)
         return false;
     const struct group *g = &s->groups[rule->group];
-    const struct home *forced =
+    const struct prefix_home *forced =
         region_find_home_of_prefix(s->table, marker_name(rule->prefix, bytes));
     return g->voids ||
            (forced && forced->mark.number > region_vector_get(&g->stable, forced->mark.origin));
 }
 
-struct era_carry failover_epoch_save_for_rule_change(const struct region_state *s,
-                                                     struct arena *arena)
+struct saved_failover_epoch failover_epoch_save_for_rule_change(const struct region_state *s,
+                                                                struct arena *arena)
 {
     struct span prefix = state_table(s)->target.prefix;
     if (!s->failover_rules || !prefix.len || !regions_get_key_failover_epoch(s->table, prefix))
-        return (struct era_carry){ 0 };
-    return (struct era_carry){ arena_copy(arena, prefix), count_takeovers(s->table, prefix) };
+        return (struct saved_failover_epoch){ 0 };
+    return (struct saved_failover_epoch){ arena_copy(arena, prefix),
+                                          count_takeovers(s->table, prefix) };
 }
 
 /* Keeps a prefix's version numbers rising after its sharing rule was replaced. The range of version
@@ -202,12 +207,14 @@ struct era_carry failover_epoch_save_for_rule_change(const struct region_state *
  * the region that shares the prefix restores the count by recording `carry.takeovers` takeovers, in
  * the same command that allows it to write. These are ordinary takeovers, so regions on older
  * releases apply them too. */
-void failover_epoch_restore_saved(struct region_state *s, struct era_carry carry, int64_t now_ms)
+void failover_epoch_restore_saved(struct region_state *s, struct saved_failover_epoch carry,
+                                  int64_t now_ms)
 {
     const struct regions *r = s->table;
-    const struct region_rule *rule = carry.prefix.len ? rule_with_eras(r, carry.prefix) : NULL;
+    const struct region_prefix_rule *rule =
+        carry.prefix.len ? rule_with_eras(r, carry.prefix) : NULL;
     if (!rule || !region_must_send_initial_sync(r, rule) || r->renewing ||
-        regions_is_joining(r, rule->group))
+        regions_local_region_is_joining_group(r, rule->group))
         return;
     for (uint64_t turn = 1; turn <= carry.takeovers; turn++)
         write_takeover(s, rule->group, takeover_of(r, rule->prefix, turn, &s->out), now_ms);
@@ -233,8 +240,8 @@ static bool note_version(void *context, struct span key, const struct kv_version
  * version range (era) lies above it. Otherwise two home regions could both increment such a version
  * and produce the same number. The scan is needed because the takeover count, which determines the
  * era, is forgotten while a prefix has no home region. */
-void failover_epoch_bump_past_key_versions(struct region_state *s, const struct region_rule *rule,
-                                           int64_t now_ms)
+void failover_epoch_bump_past_key_versions(struct region_state *s,
+                                           const struct region_prefix_rule *rule, int64_t now_ms)
 {
     const struct regions *r = s->table;
     struct version_search x = { .prefix = rule->prefix };
@@ -246,9 +253,10 @@ void failover_epoch_bump_past_key_versions(struct region_state *s, const struct 
     start_eras(s, rule, now_ms);
     for (int i = 0;
          i < ERA_TAKEOVERS_MAX && regions_get_key_failover_epoch(r, rule->prefix) <= used; i++)
-        write_takeover(s, rule->group,
-                       takeover_of(r, rule->prefix, regions_get_home(r, rule).turn + 1, &s->out),
-                       now_ms);
+        write_takeover(
+            s, rule->group,
+            takeover_of(r, rule->prefix, regions_get_home_region_status(r, rule).turn + 1, &s->out),
+            now_ms);
 }
 
 void failover_epoch_bump_for_new_prefixes(struct region_state *s, int64_t now_ms)
@@ -256,10 +264,11 @@ void failover_epoch_bump_for_new_prefixes(struct region_state *s, int64_t now_ms
     const struct regions *r = s->table;
     const struct region_table *t = state_table(s);
     for (size_t i = 0; s->era_rules && !r->renewing && i < t->n_rules; i++) {
-        const struct region_rule *rule = &t->rules[i];
+        const struct region_prefix_rule *rule = &t->rules[i];
         if (rule->kind != REGION_HOME || !region_must_send_initial_sync(r, rule) ||
-            regions_is_joining(r, rule->group) || regions_get_key_failover_epoch(r, rule->prefix) ||
-            !span_equal(regions_get_home(r, rule).region, regions_local_name(r)))
+            regions_local_region_is_joining_group(r, rule->group) ||
+            regions_get_key_failover_epoch(r, rule->prefix) ||
+            !span_equal(regions_get_home_region_status(r, rule).region, regions_local_name(r)))
             continue;
         /* Treat this as a forced move: this region replaces a removed home region, which may still
          * be writing. */

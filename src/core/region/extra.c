@@ -173,9 +173,9 @@ void non_kv_item_add(struct region_state *s, uint32_t group, const struct entry 
 /* True if a region was removed without its consent, and is not back. */
 static bool has_removed_region(const struct region_table *t)
 {
-    for (const struct region_ended *e = t->ended; e < t->ended + t->n_ended; e++)
+    for (const struct region_retired_writer *e = t->ended; e < t->ended + t->n_ended; e++)
         if ((e->why == REGION_END_REMOVED || e->why == REGION_END_EXPELLED) &&
-            region_find(t, e->name) < 0)
+            region_find_index_by_name(t, e->name) < 0)
             return true;
     return false;
 }
@@ -186,7 +186,7 @@ static void count_as_held(struct region_state *s, struct non_kv_item *x)
     x->held = true;
 }
 
-void non_kv_item_recount_after_load(struct region_state *s, struct non_kv_item *x)
+void non_kv_item_count_if_retained_tombstone(struct region_state *s, struct non_kv_item *x)
 {
     struct entry e = region_entry_from_non_kv_item(s, x);
     const struct group *g = &s->groups[x->list == AUTH_LIST ? AUTH_GROUP : x->list];
@@ -196,7 +196,7 @@ void non_kv_item_recount_after_load(struct region_state *s, struct non_kv_item *
 
 static void note_forgotten(struct region_state *s, uint32_t group, const struct entry *e)
 {
-    struct row *row = region_find_stream(s, group, e->origin);
+    struct row *row = region_find_writer_state(s, group, e->origin);
     if (s->rewind_rules && row && e->number > row->forgotten)
         row->forgotten = e->number;
 }
@@ -222,7 +222,7 @@ static void collect_tombstones(struct region_state *s, const struct group *list,
         if (x->until || (x->value_len && !hidden))
             continue;
         struct entry e = region_entry_from_non_kv_item(s, x);
-        if (hidden && region_entry_may_be_restamped(s, c->group, &e))
+        if (hidden && region_entry_is_unconfirmed_local_write(s, c->group, &e))
             continue;
         if (!hidden) {
             if (e.fate || !entry_is_in_vector(&e, &s->groups[c->group].stable))

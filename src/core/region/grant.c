@@ -82,7 +82,7 @@ static void append_list(struct walk *w, size_t n, struct buf *items)
 
 static void walk_user(struct walk *w, struct span value)
 {
-    struct take in = { .rest = value };
+    struct decoder in = { .rest = value };
     struct span name = decoder_read_bytes(&in, AUTH_NAME_MAX);
     struct buf roles;
     size_t kept = 0;
@@ -92,7 +92,7 @@ static void walk_user(struct walk *w, struct span value)
     bool no_password = decoder_read_byte(&in, 1);
     buf_sized(&w->out, no_password ? hash : walk_password(w, hash));
     buf_u8(&w->out, no_password);
-    for (size_t n = decoder_read_count(&in, AUTH_BYTES_MAX, 1); n > 0 && !in.bad; n--) {
+    for (size_t n = decoder_read_item_count(&in, AUTH_BYTES_MAX, 1); n > 0 && !in.bad; n--) {
         struct span role = decoder_read_bytes(&in, AUTH_NAME_MAX);
         bool permanent = span_equal(name, AUTH_ROOT) && span_equal(role, AUTH_ROOT);
         if (permanent || keeps(w, grant_id_for_role(role))) {
@@ -105,12 +105,12 @@ static void walk_user(struct walk *w, struct span value)
 
 static void walk_role(struct walk *w, struct span value)
 {
-    struct take in = { .rest = value };
+    struct decoder in = { .rest = value };
     struct buf permissions;
     size_t kept = 0;
     buf_open(&permissions, w->arena->alloc);
     buf_sized(&w->out, decoder_read_bytes(&in, AUTH_NAME_MAX));
-    for (size_t n = decoder_read_count(&in, AUTH_BYTES_MAX, 1); n > 0 && !in.bad; n--) {
+    for (size_t n = decoder_read_item_count(&in, AUTH_BYTES_MAX, 1); n > 0 && !in.bad; n--) {
         uint8_t right = decoder_read_byte(&in, AUTH_READ_WRITE);
         struct span key = decoder_read_bytes(&in, AUTH_KEY_MAX),
                     end = decoder_read_bytes(&in, AUTH_KEY_MAX);
@@ -210,7 +210,7 @@ static void walk_secret(struct walk *w, const struct entry *e)
         secret_write(&s, &w->out);
 }
 
-void secret_entry_mark_updated(struct entry *e, struct arena *arena)
+void secret_entry_advance_update_time(struct entry *e, struct arena *arena)
 {
     struct secret *s = ARENA_NEW(arena, struct secret);
     struct buf b;
@@ -412,10 +412,11 @@ static bool winning_secret_was_removed(const struct region_state *s,
                                        const struct region_conflict *c, int64_t revision)
 {
     if (row_of(c->space, c->key) != KEYS_SECRET || c->won.deleted || !c->won.number ||
-        !region_self_is_in_group(s, AUTH_GROUP) || region_is_catching_up(s, AUTH_GROUP) ||
+        !region_self_is_in_replication_group(s, AUTH_GROUP) ||
+        region_is_catching_up(s, AUTH_GROUP) ||
         region_vector_get(&s->groups[AUTH_GROUP].applied, c->won.origin) < c->won.number)
         return false;
-    const struct region_ended *end =
+    const struct region_retired_writer *end =
         region_find_retired_writer_id(state_table(s), AUTH_GROUP, c->won.origin);
     if (end && end->rewinds && c->won.number > end->common)
         return false;
@@ -434,8 +435,8 @@ static void find_removal(const struct kv *kv, struct span key, const struct kv_v
         out[0] = out[1] = NULL;
 }
 
-bool region_conflict_is_after_removal(const struct region_state *s, const struct region_conflict *c,
-                                      int64_t revision)
+bool region_conflict_postdates_secret_removal(const struct region_state *s,
+                                              const struct region_conflict *c, int64_t revision)
 {
     const struct kv_version *removal[2];
     if (!winning_secret_was_removed(s, c, revision))
@@ -477,7 +478,7 @@ struct span region_conflict_value_to_restore(const struct region_state *s,
      * secret could have reviewed it, so erase all versions. Otherwise erase only the versions that
      * the removed secret had, and keep those that exist only in the losing write. */
     find_removal(s->kv, c->key, removal);
-    if (c->recorded_ms && !region_conflict_is_after_removal(s, c, revision))
+    if (c->recorded_ms && !region_conflict_postdates_secret_removal(s, c, revision))
         erase_versions(&e, c->value, true, arena);
     else if (removal[1])
         erase_versions(&e, kv_value(removal[1]), true, arena);
@@ -487,7 +488,7 @@ struct span region_conflict_value_to_restore(const struct region_state *s,
 /* For a credential or policy, any losing value is assumed to undo a revocation, because we cannot
  * tell whether access was revoked after that write. A deletion's tombstone may be gone, and a
  * policy's text does not show whether an edit reduced access. */
-bool region_restore_may_undo_revocation(const struct region_conflict *c)
+bool region_conflict_restore_may_undo_revocation(const struct region_conflict *c)
 {
     int row = row_of(c->space, c->key);
     if (c->lost.deleted || row < 0)

@@ -51,7 +51,7 @@ bool grants_remove_revoked(struct entry *e, const struct map *revoked, bool dele
 /* Raises the update time of the secret `e` to e->time_ms. The versions that grants_remove_revoked
  * has soft-deleted then count as deleted even on a member whose clock is behind their deletion time
  * (see secret_deleted). */
-void secret_entry_mark_updated(struct entry *e, struct arena *arena);
+void secret_entry_advance_update_time(struct entry *e, struct arena *arena);
 
 /* True if the secret `kept` has the settings and versions of `lost`, each in the same state. */
 bool secret_entry_is_superset_of(const struct entry *kept, const struct entry *lost,

@@ -40,8 +40,8 @@ static struct span encode(struct region_state *s, const struct entry *e)
     return buf_all(&s->scratch);
 }
 
-void region_save_overwritten_entry(struct region_state *s, uint32_t group, const struct entry *here,
-                                   const struct entry *theirs)
+void anti_entropy_save_local_entry_for_abort(struct region_state *s, uint32_t group,
+                                             const struct entry *here, const struct entry *theirs)
 {
     const struct region_vector *applied = &s->groups[group].applied;
     if (!s->recovery_rules || !theirs->there || entry_is_in_vector(theirs, applied))
@@ -58,25 +58,25 @@ static void store_if_newer(struct region_state *s, uint32_t group, const struct 
         store(s, group, here, encode(s, loser));
 }
 
-void region_save_losing_entry(struct region_state *s, uint32_t group, const struct entry *here,
-                              const struct entry *loser)
+void anti_entropy_save_losing_write_for_abort(struct region_state *s, uint32_t group,
+                                              const struct entry *here, const struct entry *loser)
 {
     if (s->recovery_rules && !entry_is_in_vector(here, &s->groups[group].applied))
         store_if_newer(s, group, here, loser);
-    region_save_entry_for_restamp(s, group, here, loser);
+    region_save_loser_for_clock_correction(s, group, here, loser);
 }
 
-bool region_entry_may_be_restamped(const struct region_state *s, uint32_t group,
-                                   const struct entry *e)
+bool region_entry_is_unconfirmed_local_write(const struct region_state *s, uint32_t group,
+                                             const struct entry *e)
 {
     return s->clock_rules && e->origin == s->table->origin &&
            !entry_is_in_vector(e, &s->groups[group].stable);
 }
 
-void region_save_entry_for_restamp(struct region_state *s, uint32_t group, const struct entry *here,
-                                   const struct entry *loser)
+void region_save_loser_for_clock_correction(struct region_state *s, uint32_t group,
+                                            const struct entry *here, const struct entry *loser)
 {
-    if (region_entry_may_be_restamped(s, group, here) &&
+    if (region_entry_is_unconfirmed_local_write(s, group, here) &&
         region_entry_home_move_count(s, loser) == region_entry_home_move_count(s, here))
         store_if_newer(s, group, here, loser);
 }
@@ -84,8 +84,8 @@ void region_save_entry_for_restamp(struct region_state *s, uint32_t group, const
 bool region_find_overwritten_entry(const struct region_state *s, const struct entry *here,
                                    struct entry *out)
 {
-    struct take in = { .rest = hidden_by(s, here) };
+    struct decoder in = { .rest = hidden_by(s, here) };
     region_entry_decode(&in, out);
-    return decoder_is_complete(&in) &&
+    return decoder_consumed_all_input(&in) &&
            entry_is_in_vector(out, region_applied_version_vector(s, region_entry_group_id(s, out)));
 }

@@ -41,8 +41,8 @@ bool keyring_save_keys_of_losing_write(struct region_state *s, const struct entr
 /* Saves the old transit key as a conflict, in case another region has encrypted data with the
  * destroyed versions. We cannot check whether it has, because encryption requests are not
  * replicated. */
-void keyring_retain_destroyed_versions(struct region_state *s, const struct entry *here,
-                                       const struct entry *next)
+void keyring_save_conflict_if_keys_destroyed(struct region_state *s, const struct entry *here,
+                                             const struct entry *next)
 {
     if (s->failover_rules && here->space == REGION_KEY && here->there == THERE_VALUE &&
         !here->fate && keyring_is_transit_key(here->key) &&

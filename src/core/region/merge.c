@@ -32,44 +32,45 @@ void replication_positions_encode(const struct region_state *s, uint32_t group, 
     region_encode_home_entries(s->table, whole ? group : UINT32_MAX, out);
 }
 
-bool replication_positions_decode(struct span bytes, struct arena *arena, struct heads *out)
+bool replication_positions_decode(struct span bytes, struct arena *arena,
+                                  struct replication_positions *out)
 {
     enum { HEAD_MIN = 18 };
-    struct take in = { bytes, arena, false };
-    *out = (struct heads){ .epoch = decoder_read_varint(&in) };
+    struct decoder in = { bytes, arena, false };
+    *out = (struct replication_positions){ .epoch = decoder_read_varint(&in) };
     out->last_hlc = decoder_read_u64(&in);
-    region_vector_read(&in, &out->applied);
-    region_vector_read(&in, &out->stable);
-    out->n = decoder_read_count(&in, REGION_VECTOR_MAX, HEAD_MIN);
+    region_vector_read_from_decoder(&in, &out->applied);
+    region_vector_read_from_decoder(&in, &out->stable);
+    out->n = decoder_read_item_count(&in, REGION_VECTOR_MAX, HEAD_MIN);
     out->items = ARENA_ARRAY(arena, struct head, out->n);
     for (struct head *h = out->items; h < out->items + out->n; h++) {
         h->origin = decoder_read_u64(&in);
-        h->applied =
-            (struct tail){ region_vector_get(&out->applied, h->origin), decoder_read_u64(&in) };
+        h->applied = (struct history_position){ region_vector_get(&out->applied, h->origin),
+                                                decoder_read_u64(&in) };
         h->ahead.number = decoder_read_varint(&in);
         if (h->ahead.number)
             h->ahead.chain = decoder_read_u64(&in);
         else
             h->ahead = h->applied;
-        region_vector_read(&in, &h->seen);
+        region_vector_read_from_decoder(&in, &h->seen);
         in.bad =
             in.bad || h->ahead.number < h->applied.number || h->ahead.number >> (NUMBER_BITS - 1);
     }
     out->homes = in.rest;
-    region_decode_and_merge_homes(NULL, &in);
-    return decoder_is_complete(&in);
+    region_decode_and_merge_prefix_homes(NULL, &in);
+    return decoder_consumed_all_input(&in);
 }
 
 /* True if this region may accept all records up to the peer's stream positions. */
 static bool heads_acceptable(const struct region_state *s, uint32_t group,
-                             const struct heads *heads)
+                             const struct replication_positions *heads)
 {
     if (heads->epoch != state_table(s)->epoch || s->table->renewing)
         return false;
     for (const struct head *h = heads->items; h < heads->items + heads->n; h++)
         if (h->ahead.number > region_vector_get(&s->groups[group].applied, h->origin) &&
             (h->origin == s->table->origin ||
-             !regions_accepts_record(s->table, group, h->origin, h->ahead.number)))
+             !regions_may_accept_replication_record(s->table, group, h->origin, h->ahead.number)))
             return false;
     return true;
 }
@@ -82,7 +83,7 @@ static bool has_unsettled_group(const struct region_state *s)
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
         const struct group *g = &s->groups[group];
         if ((g->comparison || g->voids || region_data_is_ahead_of_version_vector(s, group)) &&
-            region_self_is_in_group(s, group))
+            region_self_is_in_replication_group(s, group))
             return true;
     }
     return false;
@@ -109,7 +110,7 @@ enum err anti_entropy_begin_merge(struct region_state *s, const struct region_co
                                   struct arena *arena)
 {
     struct group *g = &s->groups[c->group];
-    struct heads heads;
+    struct replication_positions heads;
     if (c->chain && (!replication_positions_decode(c->bytes, arena, &heads) ||
                      !heads_acceptable(s, c->group, &heads)))
         return ERR_REGION_PENDING;
@@ -124,13 +125,13 @@ enum err anti_entropy_begin_merge(struct region_state *s, const struct region_co
     for (const struct head *h = heads.items; h < heads.items + heads.n; h++) {
         if (!h->ahead.number)
             continue;
-        uint32_t index = region_add_stream(s, c->group, h->origin);
+        uint32_t index = region_find_or_add_writer_state(s, c->group, h->origin);
         if (h->ahead.number > s->rows.items[index].ahead.number)
             s->rows.items[index].ahead = h->ahead;
     }
     if (heads.last_hlc > s->last_hlc)
         s->last_hlc = heads.last_hlc;
-    region_decode_and_merge_homes(s->table, &(struct take){ .rest = heads.homes });
+    region_decode_and_merge_prefix_homes(s->table, &(struct decoder){ .rest = heads.homes });
     return ERR_OK;
 }
 
@@ -138,13 +139,13 @@ enum err anti_entropy_finish_merge(struct region_state *s, const struct region_c
                                    struct arena *arena)
 {
     struct group *g = &s->groups[c->group];
-    struct heads heads;
+    struct replication_positions heads;
     if (!c->chain || c->chain != g->comparison || c->number != g->entries ||
         !replication_positions_decode(buf_all(&g->heads), arena, &heads) ||
         !heads_acceptable(s, c->group, &heads))
         return ERR_REGION_PENDING;
     for (const struct head *h = heads.items; h < heads.items + heads.n; h++) {
-        struct row *row = region_find_stream(s, c->group, h->origin);
+        struct row *row = region_find_writer_state(s, c->group, h->origin);
         if (!row || h->applied.number < region_vector_get(&g->applied, h->origin))
             continue;
         region_vector_set(&g->applied, s->alloc, h->origin, h->applied.number);
@@ -155,7 +156,7 @@ enum err anti_entropy_finish_merge(struct region_state *s, const struct region_c
      * tombstones of those records, so we did not receive them. */
     region_advance_stable_vector(s, c->group, &heads.stable);
     anti_entropy_abort_merge(s, c->group);
-    regions_mark_joined(s->table, c->group);
+    regions_mark_local_region_joined(s->table, c->group);
     g->voids = false;
     s->jumps++;
     return ERR_OK;
@@ -171,7 +172,7 @@ bool anti_entropy_must_discard_entry(const struct region_state *s, uint32_t grou
 {
     if (here->fate != FATE_UNSTAMPED)
         return here->fate != FATE_VALID;
-    return !keys_is_reserved(here->key) && regions_is_joining(s->table, group) &&
+    return !keys_is_reserved(here->key) && regions_local_region_is_joining_group(s->table, group) &&
            region_is_initial_sync_done(s->table, region_entry_find_prefix_rule(s, here));
 }
 
@@ -217,14 +218,15 @@ static void replace(struct region_state *s, uint32_t group, const struct entry *
     /* An entry that was replicated under the prefix's previous sharing rule can be replaced without
      * a conflict. All regions had it when the rule changed, so the source's entry is the same or
      * newer. */
-    bool superseded = theirs->there && region_entry_synced_under_old_rule(s, here);
-    region_save_overwritten_entry(s, group, here, theirs);
+    bool superseded = theirs->there && region_entry_synced_under_old_prefix_rule(s, here);
+    anti_entropy_save_local_entry_for_abort(s, group, here, theirs);
     region_entry_store(s, group, theirs);
-    if (conflict || (s->table->restore_rules && region_copy_is_outdated(s, theirs, here)) ||
+    if (conflict ||
+        (s->table->restore_rules && region_copied_entry_is_older_than_local(s, theirs, here)) ||
         (here->fate > FATE_DROP && !superseded && anti_entropy_must_discard_entry(s, group, here)))
         conflict_add(s, group, here, theirs, NULL);
     else
-        keyring_retain_destroyed_versions(s, here, theirs);
+        keyring_save_conflict_if_keys_destroyed(s, here, theirs);
 }
 
 static void merge(struct region_state *s, uint32_t group, const struct entry *theirs,
@@ -234,7 +236,7 @@ static void merge(struct region_state *s, uint32_t group, const struct entry *th
     struct entry here = region_entry_find(s, theirs->space, theirs->key);
     bool known_here = entry_is_in_vector(theirs, &g->applied);
     bool known_there = entry_is_in_vector(&here, &g->theirs);
-    if (denylist_keeps_entry(s, &here, theirs))
+    if (denylist_must_keep_local_entry(s, &here, theirs))
         return;
     if (!theirs->there) {
         if (here.fate ? anti_entropy_must_discard_entry(s, group, &here)
@@ -255,7 +257,7 @@ static void merge(struct region_state *s, uint32_t group, const struct entry *th
         if (order > 0) {
             replace(s, group, &here, theirs, !known_there);
         } else if (order < 0 && !known_here && !theirs->past) {
-            region_save_entry_for_restamp(s, group, &here, theirs);
+            region_save_loser_for_clock_correction(s, group, &here, theirs);
             conflict_add(s, group, theirs, &here, NULL);
         }
     }
@@ -277,11 +279,12 @@ static bool replace_outdated(struct region_state *s, uint32_t group, const struc
 static bool read_entry(const struct region_state *s, const struct region_command *c,
                        struct entry *e)
 {
-    struct take in = { .rest = c->bytes };
+    struct decoder in = { .rest = c->bytes };
     region_entry_decode(&in, e);
-    return decoder_is_complete(&in) &&
-           (entry_is_conflict(e) || (region_entry_group_id(s, e) == c->group &&
-                                     (!e->there || region_find_stream(s, c->group, e->origin))));
+    return decoder_consumed_all_input(&in) &&
+           (entry_is_conflict(e) ||
+            (region_entry_group_id(s, e) == c->group &&
+             (!e->there || region_find_writer_state(s, c->group, e->origin))));
 }
 
 enum err anti_entropy_merge_entry(struct region_state *s, const struct region_command *c)
@@ -329,7 +332,7 @@ bool anti_entropy_entry_needs_repair(const struct region_state *s, const struct 
 enum err anti_entropy_apply_repair_command(struct region_state *s, const struct region_command *c)
 {
     struct entry theirs;
-    int asker = c->flag ? region_find(state_table(s), c->bytes) : -1;
+    int asker = c->flag ? region_find_index_by_name(state_table(s), c->bytes) : -1;
     if (asker >= 0)
         s->repairs_asked |= UINT32_C(1) << asker;
     if (c->flag || c->number != state_table(s)->epoch || region_is_catching_up(s, c->group))

@@ -36,7 +36,7 @@ bool mount_write_is_remount(const struct entry *before, const struct entry *afte
 struct search {
     struct span uuid;
     struct arena *arena;
-    struct children *found;
+    struct revocation_children *found;
 };
 
 static bool visit_record(void *context, struct span key, const struct kv_version *v)
@@ -50,26 +50,26 @@ static bool visit_record(void *context, struct span key, const struct kv_version
 }
 
 void mount_list_keys_for_revocation(const struct region_state *s, struct span key,
-                                    struct arena *arena, struct children *out)
+                                    struct arena *arena, struct revocation_children *out)
 {
     struct search x = { span_from(key, strlen(MOUNT_MARKERS)), arena, out };
     kv_scan(s->kv, SPAN(MOUNT_RECORDS), 0, visit_record, &x);
 }
 
-struct entry mount_default_record_for_built_in(const struct region_state *s, struct span key,
-                                               struct arena *arena)
+struct entry mount_get_default_auth_method_record(const struct region_state *s, struct span key,
+                                                  struct arena *arena)
 {
     for (size_t i = 0; i < sizeof(built_in) / sizeof(*built_in); i++) {
         if (!span_is(span_from(key, strlen(MOUNT_MARKERS)), built_in[i].uuid))
             continue;
         const char *path = arena_format(arena, "auth/%s", built_in[i].type);
         const char *store = arena_format(arena, "auth:%s", built_in[i].type);
-        struct mount_table mounts = mount_table_read_records(s->kv, arena);
+        struct mount_table mounts = mount_table_read_stored_mounts(s->kv, arena);
         struct entry e = { .key = arena_format_span(arena, MOUNT_RECORDS "%s/", path),
                            .there = THERE_VALUE };
         if (region_entry_find(s, REGION_KEY, e.key).there ||
             mount_find_overlapping(&mounts, path) ||
-            mount_built_in_is_shadowed(&mounts, s->kv, path, store, arena))
+            mount_table_overrides_built_in_mount(&mounts, s->kv, path, store, arena))
             break;
         e.value = arena_format_span(
             arena, "{\"type\":\"%s\",\"store\":\"%s\",\"description\":\"%s\",\"uuid\":\"%s\"}",

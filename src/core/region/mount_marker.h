@@ -17,8 +17,8 @@ bool mount_write_is_remount(const struct entry *before, const struct entry *afte
 /* The inverse of mount_revocation_marker_key: given a UUID-based marker key, appends the keys of
  * the mount records that may have that UUID. */
 void mount_list_keys_for_revocation(const struct region_state *s, struct span key,
-                                    struct arena *arena, struct children *out);
+                                    struct arena *arena, struct revocation_children *out);
 /* If the marker key names a built-in auth method that is active but has no stored record, returns
  * that method's default mount record. Otherwise returns an empty entry. */
-struct entry mount_default_record_for_built_in(const struct region_state *s, struct span key,
-                                               struct arena *arena);
+struct entry mount_get_default_auth_method_record(const struct region_state *s, struct span key,
+                                                  struct arena *arena);

@@ -5,7 +5,7 @@
 
 static bool key_is_homed_here(const struct region_state *s, struct span key, struct span range_end)
 {
-    struct region_place place = region_get_key_placement(s->table, key);
+    struct region_key_placement place = region_get_key_placement(s->table, key);
     return !range_end.len && place.kind == REGION_HOME && place.may == REGION_WRITABLE;
 }
 
@@ -30,16 +30,16 @@ static bool is_homed_here(const struct region_state *s, const struct kv_op *op)
     return ours;
 }
 
-struct region_need region_quorum_requirement_for_op(const struct region_state *s,
-                                                    const struct kv_op *op)
+struct region_quorum_requirement region_quorum_requirement_for_op(const struct region_state *s,
+                                                                  const struct kv_op *op)
 {
-    struct region_need need = { REGION_NEEDS_ALL, SPAN_NONE };
+    struct region_quorum_requirement need = { REGION_NEEDS_ALL, SPAN_NONE };
     if (!s)
         return need;
     if (op->type != KV_OP_RANGE)
         need.kind = is_homed_here(s, op) ? REGION_NEEDS_HOME : REGION_NEEDS_ALL;
     else if (!op->range.range_end.len && !op->range.revision &&
              !region_table_key_crdt_type(s->table, op->range.key))
-        need = (struct region_need){ REGION_NEEDS_KEY, op->range.key };
+        need = (struct region_quorum_requirement){ REGION_NEEDS_KEY, op->range.key };
     return need;
 }

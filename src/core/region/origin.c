@@ -9,11 +9,11 @@
 
 /* Marks all entries that the writer `origin` wrote after the given record as discarded. This region
  * must then catch up by anti-entropy. */
-static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin, struct tail to,
-                      enum fate fate)
+static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin,
+                      struct history_position to, enum fate fate)
 {
     struct group *g = &s->groups[group];
-    uint32_t old = region_add_stream(s, group, origin);
+    uint32_t old = region_find_or_add_writer_state(s, group, origin);
     size_t kept = 0;
     for (struct row *row = s->rows.items; row < s->rows.items + s->rows.n; row++)
         if (row->group == group && row->origin == origin && (!row->fate || row->cut > to.number)) {
@@ -24,7 +24,7 @@ static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin, s
         if (g->rows.items[i] != old)
             g->rows.items[kept++] = g->rows.items[i];
     g->rows.n = kept;
-    uint32_t index = region_add_stream(s, group, origin);
+    uint32_t index = region_find_or_add_writer_state(s, group, origin);
     uint64_t forgotten = s->rows.items[old].forgotten;
     s->rows.items[index].chain = to.chain;
     s->rows.items[index].forgotten = forgotten < to.number ? forgotten : to.number;
@@ -34,7 +34,7 @@ static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin, s
     if (region_vector_get(&g->stable, origin) > to.number)
         region_vector_set(&g->stable, s->alloc, origin, to.number);
     region_undo_home_moves_after_record(s->table, group, origin, to.number);
-    region_table_mark_joining(s->table, group);
+    region_table_mark_group_needs_catch_up(s->table, group);
     anti_entropy_abort_merge(s, group);
     g->voids = g->voids || fate != FATE_REISSUE;
     s->jumps++;
@@ -44,8 +44,8 @@ static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin, s
 /* True if the new region table has retired `e`, the writer id that this region was using until now.
  * After a disk rollback, we may have kept writing under that id without knowing. False for a region
  * restored from a backup, because it stops writing at once. */
-static bool wrote_unaware(const struct region_state *s, const struct region_ended *e,
-                          struct before_table before)
+static bool wrote_unaware(const struct region_state *s, const struct region_retired_writer *e,
+                          struct state_before_table_change before)
 {
     return e->origin == before.origin && e->origin != s->table->origin && !before.restored;
 }
@@ -53,15 +53,16 @@ static bool wrote_unaware(const struct region_state *s, const struct region_ende
 /* Discards this region's own unconfirmed records if its disk was rolled back, because writes since
  * then may have reused record numbers. The sign of a rollback is that the other regions have more
  * records of our retired writer id than we do. */
-static void rewind_own_if_rolled_back(struct region_state *s, const struct region_ended *e,
-                                      uint64_t applied, struct before_table before)
+static void rewind_own_if_rolled_back(struct region_state *s, const struct region_retired_writer *e,
+                                      uint64_t applied, struct state_before_table_change before)
 {
-    struct tail stable = { region_vector_get(&s->groups[e->group].stable, e->origin), 0 };
+    struct history_position stable = { region_vector_get(&s->groups[e->group].stable, e->origin),
+                                       0 };
     bool suspect = s->recovery_rules
                        ? wrote_unaware(s, e, before)
                        : e->why <= REGION_END_EXPELLED &&
                              writer_ids_are_of_same_region(e->origin, s->table->origin) &&
-                             (regions_removal_reason(s->table) || s->table->renewing);
+                             (regions_local_region_removal_reason(s->table) || s->table->renewing);
     if (suspect && applied < e->last && applied > stable.number)
         rewind_to(s, e->group, e->origin, stable, FATE_REVIEW);
 }
@@ -74,11 +75,12 @@ static void rewind_own_if_rolled_back(struct region_state *s, const struct regio
  *
  * A region restored from a backup stores no conflicts for the discarded records, because the other
  * regions have both of its histories. */
-static void rewind_to_fork(struct region_state *s, const struct region_ended *e,
-                           struct before_table before)
+static void rewind_to_fork(struct region_state *s, const struct region_retired_writer *e,
+                           struct state_before_table_change before)
 {
-    struct tail stable = { region_vector_get(&s->groups[e->group].stable, e->origin), 0 };
-    struct tail common = { e->common, e->common_chain };
+    struct history_position stable = { region_vector_get(&s->groups[e->group].stable, e->origin),
+                                       0 };
+    struct history_position common = { e->common, e->common_chain };
     enum fate fate = FATE_REVIEW;
     if (before.restored || !span_equal(e->name, regions_local_name(s->table)))
         fate = FATE_DROP;
@@ -91,16 +93,18 @@ static void rewind_to_fork(struct region_state *s, const struct region_ended *e,
 /* Discards the records of the retired writer id `e` that follow its agreed final record.
  * `unverified` means that our earlier records may also differ from other regions' copies, after a
  * disk rollback. In that case only the records that all regions have confirmed are kept. */
-static void rewind_to_end(struct region_state *s, const struct region_ended *e, bool unverified)
+static void rewind_to_end(struct region_state *s, const struct region_retired_writer *e,
+                          bool unverified)
 {
-    struct tail stable = { region_vector_get(&s->groups[e->group].stable, e->origin), 0 };
-    struct tail end = { e->last, e->chain };
+    struct history_position stable = { region_vector_get(&s->groups[e->group].stable, e->origin),
+                                       0 };
+    struct history_position end = { e->last, e->chain };
     rewind_to(s, e->group, e->origin, unverified && stable.number < e->last ? stable : end,
               FATE_REVIEW);
 }
 
-static bool ends_differently(const struct region_state *s, const struct region_ended *e,
-                             struct tail at)
+static bool ends_differently(const struct region_state *s, const struct region_retired_writer *e,
+                             struct history_position at)
 {
     return s->recovery_rules && at.number == e->last && at.chain && e->chain &&
            at.chain != e->chain &&
@@ -108,16 +112,17 @@ static bool ends_differently(const struct region_state *s, const struct region_e
 }
 
 static void reconcile_row_with_table(struct region_state *s, struct row row,
-                                     struct before_table before)
+                                     struct state_before_table_change before)
 {
     const struct region_table *t = state_table(s);
-    const struct region_ended *e = region_find_retired_writer_id(t, row.group, row.origin);
-    struct tail at = { region_vector_get(&s->groups[row.group].applied, row.origin), row.chain };
-    int self = region_find(t, regions_local_name(s->table));
+    const struct region_retired_writer *e = region_find_retired_writer_id(t, row.group, row.origin);
+    struct history_position at = { region_vector_get(&s->groups[row.group].applied, row.origin),
+                                   row.chain };
+    int self = region_find_index_by_name(t, regions_local_name(s->table));
     bool ahead = row.ahead.number > at.number;
     if (!e) { /* after a split brain, the winning table may lack this writer id */
         if (region_find_by_writer_id(t, row.origin) < 0 && (at.number || ahead))
-            rewind_to(s, row.group, row.origin, (struct tail){ 0 }, FATE_REVIEW);
+            rewind_to(s, row.group, row.origin, (struct history_position){ 0 }, FATE_REVIEW);
         return;
     }
     bool forked = e->epoch == t->epoch && (e->rewinds || e->why == REGION_END_FORKED) && self >= 0;
@@ -133,7 +138,8 @@ static void reconcile_row_with_table(struct region_state *s, struct row row,
         rewind_own_if_rolled_back(s, e, at.number, before);
 }
 
-void writer_id_on_region_table_change(struct region_state *s, struct before_table before)
+void writer_id_on_region_table_change(struct region_state *s,
+                                      struct state_before_table_change before)
 {
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
         anti_entropy_abort_merge(s, group);
@@ -171,16 +177,18 @@ void region_on_history_diverged(struct region_state *s, const struct region_comm
     /* Our records from this retired writer id differ from the history that the regions agreed on,
      * and nobody noticed when the id was retired. Discard all of them. */
     if (region_find_retired_writer_id(state_table(s), c->group, c->origin) &&
-        c->chain == region_last_chain_hash(s, c->group, c->origin) && s->rows.n < ROWS_MAX / 2)
-        rewind_to(s, c->group, c->origin, (struct tail){ 0 }, FATE_REVIEW);
+        c->chain == region_get_hash_of_applied_records(s, c->group, c->origin) &&
+        s->rows.n < ROWS_MAX / 2)
+        rewind_to(s, c->group, c->origin, (struct history_position){ 0 }, FATE_REVIEW);
 }
 
 /* ---- the new origin ---- */
 
-void writer_id_encode_final_positions(const struct region_state *s, const struct ending *endings,
-                                      struct buf *out)
+void writer_id_encode_final_positions(const struct region_state *s,
+                                      const struct writer_final_position *endings, struct buf *out)
 {
-    for (const struct ending *e = endings + 1; e <= endings + REGION_GROUPS_MAX; e++) {
+    for (const struct writer_final_position *e = endings + 1; e <= endings + REGION_GROUPS_MAX;
+         e++) {
         buf_varint(out, e->last.number);
         buf_u64(out, e->last.chain);
         buf_varint(out, e->common.number);
@@ -191,10 +199,10 @@ void writer_id_encode_final_positions(const struct region_state *s, const struct
         buf_varint(out, endings[group].uncertain);
 }
 
-static bool endings_read(struct span bytes, struct ending *endings)
+static bool endings_read(struct span bytes, struct writer_final_position *endings)
 {
-    struct take in = { .rest = bytes };
-    for (struct ending *e = endings + 1; e <= endings + REGION_GROUPS_MAX; e++) {
+    struct decoder in = { .rest = bytes };
+    for (struct writer_final_position *e = endings + 1; e <= endings + REGION_GROUPS_MAX; e++) {
         e->last.number = decoder_read_varint(&in);
         e->last.chain = decoder_read_u64(&in);
         e->common.number = decoder_read_varint(&in);
@@ -204,7 +212,7 @@ static bool endings_read(struct span bytes, struct ending *endings)
     bool more = in.rest.len > 0;
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++)
         endings[group].uncertain = more ? decoder_read_varint(&in) : 0;
-    return decoder_is_complete(&in);
+    return decoder_consumed_all_input(&in);
 }
 
 /* After a fork, it can be uncertain whether some of our discarded records are also in the surviving
@@ -212,7 +220,7 @@ static bool endings_read(struct span bytes, struct ending *endings)
  * may have applied such a write, deleted the key and dropped the tombstone, so repeating it would
  * bring the key back. */
 static void review_uncertain_records(struct region_state *s, uint64_t origin,
-                                     const struct ending *endings)
+                                     const struct writer_final_position *endings)
 {
     for (struct row *row = s->rows.items; row < s->rows.items + s->rows.n; row++)
         if (row->origin == origin && row->fate == FATE_REISSUE && endings[row->group].uncertain) {
@@ -230,7 +238,8 @@ struct first_record {
  * REGION_OP_ORIGIN, which lists the prefixes that this region was the home of under its old id.
  * Then it repeats any moves of a home region that were in discarded records. */
 static struct first_record first_record(struct region_state *s, uint32_t group,
-                                        const struct ending *end, struct arena *arena)
+                                        const struct writer_final_position *end,
+                                        struct arena *arena)
 {
     const struct regions *r = s->table;
     struct first_record out = { ARENA_ARRAY(arena, struct region_op, r->homes.n + 1), 1 };
@@ -246,7 +255,7 @@ static struct first_record first_record(struct region_state *s, uint32_t group,
                                      .origin = { regions_local_name(r), r->origin,
                                                  end->common.number, end->common.chain, held, n } };
     for (size_t i = 0; i < r->homes.n && out.n < REGION_OPS_MAX; i++) {
-        const struct home *h = &r->homes.items[i];
+        const struct prefix_home *h = &r->homes.items[i];
         if (h->mark.origin != r->origin || h->mark.number <= end->common.number ||
             !region_home_entry_is_in_group(r, h, group))
             continue;
@@ -263,18 +272,18 @@ static struct first_record first_record(struct region_state *s, uint32_t group,
 enum err region_switch_to_new_writer_id(struct region_state *s, const struct region_command *c,
                                         int64_t now_ms, struct arena *arena)
 {
-    struct ending endings[REGION_GROUPS_MAX + 1];
+    struct writer_final_position endings[REGION_GROUPS_MAX + 1];
     struct first_record first[REGION_GROUPS_MAX + 1] = { 0 };
     if (c->number != s->table->version || !region_new_writer_id_is_confirmed(s->table))
         return ERR_REGION_PENDING;
     if (!endings_read(c->bytes, endings))
         return ERR_CORRUPT;
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++)
-        if (region_self_is_in_group(s, group))
+        if (region_self_is_in_replication_group(s, group))
             first[group] = first_record(s, group, &endings[group], arena);
     uint64_t retired = s->table->origin;
     region_activate_new_writer_id(s->table, endings, arena);
-    writer_id_on_region_table_change(s, (struct before_table){ 0 });
+    writer_id_on_region_table_change(s, (struct state_before_table_change){ 0 });
     review_uncertain_records(s, retired, endings);
     s->clock_ms = now_ms;
     if (s->table->renewing == REGION_END_RESTAMPED) {
@@ -288,13 +297,13 @@ enum err region_switch_to_new_writer_id(struct region_state *s, const struct reg
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
         if (!first[group].n)
             continue;
-        struct region_mark mark =
-            region_write_record(s, group, region_next_hlc(s), first[group].ops, first[group].n,
-                                &(struct region_write_info){ .time_ms = now_ms });
+        struct region_record_stamp mark = region_write_replication_record(
+            s, group, region_next_hlc(s), first[group].ops, first[group].n,
+            &(struct region_write_info){ .time_ms = now_ms });
         for (size_t i = 0; i < first[group].n; i++)
             region_apply_home_change_op(s, &first[group].ops[i], mark);
         /* This region must catch up, as it may have missed deletions whose tombstones are gone. */
-        region_table_mark_joining(s->table, group);
+        region_table_mark_group_needs_catch_up(s->table, group);
     }
     return ERR_OK;
 }
@@ -366,6 +375,7 @@ void region_purge_shared_keys(struct region_state *s, int64_t now_ms, struct are
         for (struct non_kv_item *x = g->first; x; x = x->next)
             non_kv_item_remove(s, x->until ? NULL : x);
         while (g->applied.n)
-            rewind_to(s, group, g->applied.items[0].origin, (struct tail){ 0 }, FATE_DROP);
+            rewind_to(s, group, g->applied.items[0].origin, (struct history_position){ 0 },
+                      FATE_DROP);
     }
 }

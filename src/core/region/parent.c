@@ -76,9 +76,10 @@ static struct span store_of(struct span key, struct span value, struct arena *ar
                                     : span_text(p->store);
 }
 
-static struct parent mount_of(struct span store, struct arena *arena)
+static struct revocation_parent mount_of(struct span store, struct arena *arena)
 {
-    return (struct parent){ ARENA_JOIN(arena, SPAN(MOUNT_STORES), store), GRANT_CONTENTS };
+    return (struct revocation_parent){ ARENA_JOIN(arena, SPAN(MOUNT_STORES), store),
+                                       GRANT_CONTENTS };
 }
 
 /* Returns the part of a role's key that precedes the role name, for the mount with this storage
@@ -90,7 +91,7 @@ static struct span roles_of(struct span store, struct arena *arena)
 }
 
 size_t revocation_find_parent_objects(const struct entry *e, struct arena *arena,
-                                      struct parent out[PARENTS_MAX])
+                                      struct revocation_parent out[PARENTS_MAX])
 {
     struct span store = e->space == REGION_KEY ? store_of(e->key, e->value, arena) : SPAN_NONE;
     if (!store.len)
@@ -101,7 +102,7 @@ size_t revocation_find_parent_objects(const struct entry *e, struct arena *arena
     struct span rest = span_from(e->key, strlen(SECRET_IDS));
     take_segment(&rest);
     struct span role = ARENA_JOIN(arena, roles_of(store, arena), take_segment(&rest));
-    out[1] = (struct parent){ role, GRANT_EXISTS };
+    out[1] = (struct revocation_parent){ role, GRANT_EXISTS };
     return 2;
 }
 
@@ -109,7 +110,7 @@ struct search {
     const struct place *place;
     struct span prefix, store;
     struct arena *arena;
-    struct children *found;
+    struct revocation_children *found;
 };
 
 static bool visit_key(void *context, struct span key, const struct kv_version *v)
@@ -123,8 +124,8 @@ static bool visit_key(void *context, struct span key, const struct kv_version *v
     return true;
 }
 
-void revocation_list_child_objects(const struct region_state *s, struct parent p,
-                                   struct arena *arena, struct children *out)
+void revocation_list_child_objects(const struct region_state *s, struct revocation_parent p,
+                                   struct arena *arena, struct revocation_children *out)
 {
     struct search x = { .store = store_of(p.key, SPAN_NONE, arena), .arena = arena, .found = out };
     if (!x.store.len)
@@ -148,10 +149,10 @@ void revocation_list_child_objects(const struct region_state *s, struct parent p
 /* Disabling a mount puts the key KEYS_DISABLED_STORE, but so does a tool that copies or restores
  * all keys. Such a copy must not cause deletions, so also require that none of the mount's keys
  * remain. */
-bool revocation_was_mount_disabled(const struct region_state *s, const struct entry *e,
-                                   struct arena *arena, struct parent *out)
+bool revocation_did_write_disable_mount(const struct region_state *s, const struct entry *e,
+                                        struct arena *arena, struct revocation_parent *out)
 {
-    struct children left = { 0 };
+    struct revocation_children left = { 0 };
     if (e->space != REGION_KEY || !span_is(e->key, KEYS_DISABLED_STORE) || !e->value.len ||
         memchr(e->value.data, '/', e->value.len))
         return false;

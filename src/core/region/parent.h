@@ -12,7 +12,7 @@
 #include "core/region/state_int.h"
 
 /* Identifies the revocation marker of a Vault mount or AppRole, by key and grant id. */
-struct parent {
+struct revocation_parent {
     struct span key;
     uint64_t grant;
 };
@@ -20,18 +20,18 @@ struct parent {
 enum { PARENTS_MAX = 2 };
 
 size_t revocation_find_parent_objects(const struct entry *e, struct arena *arena,
-                                      struct parent out[PARENTS_MAX]);
+                                      struct revocation_parent out[PARENTS_MAX]);
 
-struct children {
+struct revocation_children {
     VEC(struct span) keys; /* the keys are in the arena; the caller closes the vector */
 };
 /* Appends the existing keys that belong to the Vault mount or AppRole p. Appends nothing if p is
  * neither. */
-void revocation_list_child_objects(const struct region_state *s, struct parent p,
-                                   struct arena *arena, struct children *out);
+void revocation_list_child_objects(const struct region_state *s, struct revocation_parent p,
+                                   struct arena *arena, struct revocation_children *out);
 
 /* True if the write e, which has been applied, disabled a mount and left none of its keys. */
-bool revocation_was_mount_disabled(const struct region_state *s, const struct entry *e,
-                                   struct arena *arena, struct parent *out);
+bool revocation_did_write_disable_mount(const struct region_state *s, const struct entry *e,
+                                        struct arena *arena, struct revocation_parent *out);
 /* True for the key that marks a mount's storage name as in use. */
 bool revocation_is_mount_storage_key(struct span key);

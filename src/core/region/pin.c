@@ -9,23 +9,23 @@ enum {
     PIN_ENTRY_BYTES = 256, /* each PIN_ENTRY_BYTES of data count as one extra entry in a step */
 };
 
-struct region_pin *region_snapshot_open(struct region_state *s, uint32_t group)
+struct region_snapshot *region_snapshot_open(struct region_state *s, uint32_t group)
 {
-    struct region_pin *p = mem_alloc(s->alloc, sizeof(*p));
-    *p = (struct region_pin){ .alloc = s->alloc,
-                              .state = s,
-                              .group = group,
-                              .revision = kv_revision(s->kv),
-                              .tick = s->tick,
-                              .epoch = state_table(s)->epoch,
-                              .rewinds = s->rewinds };
+    struct region_snapshot *p = mem_alloc(s->alloc, sizeof(*p));
+    *p = (struct region_snapshot){ .alloc = s->alloc,
+                                   .state = s,
+                                   .group = group,
+                                   .revision = kv_revision(s->kv),
+                                   .tick = s->tick,
+                                   .epoch = state_table(s)->epoch,
+                                   .rewinds = s->rewinds };
     buf_open(&p->at, s->alloc);
     kv_pin_revision(s->kv);
     VEC_PUSH(&s->pins, s->alloc, p);
     return p;
 }
 
-void region_snapshot_close(struct region_pin *p)
+void region_snapshot_close(struct region_snapshot *p)
 {
     if (!p)
         return;
@@ -39,19 +39,19 @@ void region_snapshot_close(struct region_pin *p)
     mem_free(p->alloc, p, sizeof(*p));
 }
 
-bool region_snapshot_is_valid(const struct region_pin *p)
+bool region_snapshot_is_valid(const struct region_snapshot *p)
 {
     return p->state && p->epoch == state_table(p->state)->epoch && p->rewinds == p->state->rewinds;
 }
 
-void region_snapshot_restart_scan(struct region_pin *p)
+void region_snapshot_restart_scan(struct region_snapshot *p)
 {
     p->rule = p->list = 0;
     p->extra = NULL;
     buf_reset(&p->at);
 }
 
-const struct non_kv_item *region_snapshot_next_non_kv_item(struct region_pin *p)
+const struct non_kv_item *region_snapshot_next_non_kv_item(struct region_snapshot *p)
 {
     for (; p->list <= REGION_GROUPS_MAX; p->list++, p->extra = NULL) {
         if (p->group && p->group != (p->list == AUTH_LIST ? AUTH_GROUP : p->list))
@@ -65,7 +65,7 @@ const struct non_kv_item *region_snapshot_next_non_kv_item(struct region_pin *p)
 }
 
 struct pin_walk {
-    struct region_pin *pin;
+    struct region_snapshot *pin;
     pin_visit *visit;
     void *context;
     struct span prefix;
@@ -99,7 +99,7 @@ static bool visit_key(void *context, struct span key, const struct kv_version *v
     return true;
 }
 
-bool region_snapshot_scan_step(struct region_pin *p, pin_visit *visit, void *context)
+bool region_snapshot_scan_step(struct region_snapshot *p, pin_visit *visit, void *context)
 {
     CHECK(region_snapshot_is_valid(p));
     const struct region_table *t = state_table(p->state);

@@ -22,7 +22,7 @@ struct region_quorum {
     struct region_voters voters;
     struct arena arena;
     uint32_t group;
-    struct region_need need;
+    struct region_quorum_requirement need;
     uint8_t request[REGION_REQUEST_BYTES];
     enum phase phase;
     bool has_request, has_run, early; /* early: the request runs before this member has caught up */
@@ -38,14 +38,14 @@ struct region_quorum {
 
 /* ---- heads: origin, number and chain hash of the last record of each stream ---- */
 
-static void head_write(struct buf *out, uint64_t origin, struct tail tail)
+static void head_write(struct buf *out, uint64_t origin, struct history_position tail)
 {
     buf_u64(out, origin);
     buf_varint(out, tail.number);
     buf_u64(out, tail.chain);
 }
 
-static bool head_read(struct take *in, uint64_t *origin, struct tail *tail)
+static bool head_read(struct decoder *in, uint64_t *origin, struct history_position *tail)
 {
     if (!in->rest.len)
         return false;
@@ -58,20 +58,21 @@ static bool head_read(struct take *in, uint64_t *origin, struct tail *tail)
 static void write_own_heads(const struct region_state *s, uint32_t group, struct buf *out)
 {
     const struct region_vector *v = region_applied_version_vector(s, group);
-    for (const struct region_dot *d = v->items; d < v->items + v->n; d++)
+    for (const struct region_record_id *d = v->items; d < v->items + v->n; d++)
         head_write(out, d->origin,
-                   (struct tail){ .number = d->number,
-                                  .chain = region_last_chain_hash(s, group, d->origin) });
+                   (struct history_position){
+                       .number = d->number,
+                       .chain = region_get_hash_of_applied_records(s, group, d->origin) });
 }
 
 static bool has_heads(const struct region_sync *y, uint32_t group, struct span heads)
 {
-    struct take in = { .rest = heads };
-    struct tail tail;
+    struct decoder in = { .rest = heads };
+    struct history_position tail;
     for (uint64_t origin; head_read(&in, &origin, &tail);)
         if (region_vector_get(region_applied_version_vector(*y->state, group), origin) <
                 tail.number ||
-            sync_history_hash_differs(y, group, origin, tail))
+            sync_history_hash_differs_from_local(y, group, origin, tail))
             return false;
     return !in.bad;
 }
@@ -80,8 +81,8 @@ static bool has_heads(const struct region_sync *y, uint32_t group, struct span h
  * origin, and their histories must not have diverged. */
 static bool heads_cover(struct span heads, struct span wanted)
 {
-    struct take has = { .rest = heads }, wants = { .rest = wanted };
-    struct tail tail, own = { 0 };
+    struct decoder has = { .rest = heads }, wants = { .rest = wanted };
+    struct history_position tail, own = { 0 };
     for (uint64_t origin, at = 0; head_read(&wants, &origin, &tail);) {
         while (at < origin && head_read(&has, &at, &own))
             continue;
@@ -93,8 +94,9 @@ static bool heads_cover(struct span heads, struct span wanted)
 
 static bool may_vote(const struct region_state *s, uint32_t group)
 {
-    return s && group <= REGION_GROUPS_MAX && region_self_is_in_group(s, group) &&
-           !regions_writer_id_change_reason(s->table) && !regions_is_joining(s->table, group) &&
+    return s && group <= REGION_GROUPS_MAX && region_self_is_in_replication_group(s, group) &&
+           !regions_writer_id_change_reason(s->table) &&
+           !regions_local_region_is_joining_group(s->table, group) &&
            !region_is_catching_up(s, group);
 }
 
@@ -103,7 +105,8 @@ bool region_try_answer_quorum_poll(const struct region_sync *y, struct span to,
 {
     const struct region_state *s = *y->state;
     if (!may_vote(s, p->group) || state_table(s)->epoch != p->epoch ||
-        !region_in_group(state_table(s), to, p->group) || !has_heads(y, p->group, p->heads))
+        !region_is_in_replication_group(state_table(s), to, p->group) ||
+        !has_heads(y, p->group, p->heads))
         return false;
     write_own_heads(s, p->group, out);
     return true;
@@ -119,7 +122,7 @@ static void begin_round(struct region_quorum *q, enum phase phase, int64_t now_m
 }
 
 struct region_quorum *region_quorum_open(struct region_sync *y, const struct region_voters *voters,
-                                         uint32_t group, struct region_need need,
+                                         uint32_t group, struct region_quorum_requirement need,
                                          const uint8_t *request, int64_t now_ms)
 {
     struct region_quorum *q = mem_alloc(y->alloc, sizeof(*q));
@@ -143,7 +146,7 @@ void region_quorum_on_vote(struct region_quorum *q, struct span from, uint64_t i
                            struct span heads)
 {
     const struct region_state *s = *q->y->state;
-    int place = s && id == q->id ? region_find(state_table(s), from) : -1;
+    int place = s && id == q->id ? region_find_index_by_name(state_table(s), from) : -1;
     if (place < 0 || state_table(s)->epoch != q->epoch || q->ballots[place].answered)
         return;
     q->ballots[place].answered = true;
@@ -155,7 +158,7 @@ static const struct peer *voter_at(const struct region_quorum *q, size_t place)
 {
     const struct region_table *t = state_table(*q->y->state);
     struct span name = t->regions[place].name;
-    return region_in_group(t, name, q->group) &&
+    return region_is_in_replication_group(t, name, q->group) &&
                    !span_equal(name, regions_local_name((*q->y->state)->table))
                ? sync_peer_find(q->y, name)
                : NULL;
@@ -174,8 +177,8 @@ static uint64_t sum_home_generations(const struct region_state *s, uint32_t grou
 {
     const struct region_table *t = state_table(s);
     uint64_t sum = 0;
-    for (const struct region_rule *rule = t->rules; rule < t->rules + t->n_rules; rule++)
-        sum += rule->group == group ? regions_get_home(s->table, rule).turn : 0;
+    for (const struct region_prefix_rule *rule = t->rules; rule < t->rules + t->n_rules; rule++)
+        sum += rule->group == group ? regions_get_home_region_status(s->table, rule).turn : 0;
     return sum;
 }
 
@@ -230,7 +233,7 @@ static bool lacks_takeover(const struct region_state *s, uint32_t group,
                            const struct region_vector *v)
 {
     const struct regions *r = s->table;
-    for (const struct home *h = r->homes.items; h < r->homes.items + r->homes.n; h++)
+    for (const struct prefix_home *h = r->homes.items; h < r->homes.items + r->homes.n; h++)
         if (h->turn && h->mark.origin == r->origin && region_home_entry_is_in_group(r, h, group) &&
             h->mark.number > region_vector_get(v, r->origin))
             return true;
@@ -242,7 +245,7 @@ static bool has_new_home(const struct region_state *s, uint32_t group)
     return lacks_takeover(s, group, region_stable_version_vector(s, group));
 }
 
-bool region_quorum_takeover_is_confirmed(struct region_sync *y, uint32_t group)
+bool region_has_all_quorum_writes_of_old_home(struct region_sync *y, uint32_t group)
 {
     const struct region_state *s = *y->state;
     if (!has_new_home(s, group))
@@ -251,13 +254,14 @@ bool region_quorum_takeover_is_confirmed(struct region_sync *y, uint32_t group)
     size_t all = 1, confirmed = 1;
     for (size_t i = 0; i < t->n_regions; i++) {
         struct span name = t->regions[i].name;
-        if (!region_in_group(t, name, group) || span_equal(name, regions_local_name(s->table)))
+        if (!region_is_in_replication_group(t, name, group) ||
+            span_equal(name, regions_local_name(s->table)))
             continue;
         const struct peer *p = sync_peer_find(y, name);
         all++;
         confirmed += p && sync_peer_has_same_region_table(y, p, group) &&
                      !lacks_takeover(s, group, &p->groups[group].heads.applied) &&
-                     region_has_applied_vector(s, group, &p->groups[group].heads.applied);
+                     region_has_applied_version_vector(s, group, &p->groups[group].heads.applied);
     }
     /* Half of the regions is enough, because it overlaps every majority. */
     return 2 * confirmed >= all;
@@ -269,7 +273,7 @@ static bool may_run_early(const struct region_quorum *q, int64_t now_ms)
     const struct region_table *t = state_table(s);
     size_t all = 1, good = 1;
     if (q->need.kind != REGION_NEEDS_HOME || !q->has_request ||
-        region_find_request_revision(s, q->request) || has_new_home(s, q->group))
+        region_find_revision_by_request_id(s, q->request) || has_new_home(s, q->group))
         return false;
     for (size_t i = 0; i < t->n_regions; i++) {
         const struct peer *p = voter_at(q, i);
@@ -289,7 +293,7 @@ static enum region_quorum_step begin_run(struct region_quorum *q, bool early)
     return REGION_QUORUM_RUN;
 }
 
-bool region_quorum_skipped_catch_up(const struct region_quorum *q)
+bool region_quorum_request_ran_without_catch_up(const struct region_quorum *q)
 {
     return q->early;
 }
@@ -306,7 +310,7 @@ static bool write_single_key_head(struct region_quorum *q, struct buf *heads)
     if (q->need.kind != REGION_NEEDS_KEY)
         return false;
     struct entry e = region_entry_find(s, REGION_KEY, q->need.key);
-    struct tail tail = { .number = e.number };
+    struct history_position tail = { .number = e.number };
     if (e.there &&
         (e.fate || !sync_lookup_history_hash(q->y, q->group, e.origin, e.number, &tail.chain)))
         return false;
@@ -343,7 +347,7 @@ void region_quorum_on_request_executed(struct region_quorum *q, bool whole, int6
      * a checkpoint is loading. */
     if (!whole || !may_vote(s, q->group))
         q->phase = FAILED;
-    else if (q->early && !region_find_request_revision(s, q->request))
+    else if (q->early && !region_find_revision_by_request_id(s, q->request))
         begin_round(q, CATCHES_UP, now_ms);
     else
         begin_confirm_round(q, now_ms);

@@ -25,12 +25,12 @@ enum {
 
 /* How current a member must be before it runs a GLOBAL_QUORUM request. The zero value is the safe
  * default: the member first catches up on all keys of the replication group. */
-struct region_need {
+struct region_quorum_requirement {
     enum { REGION_NEEDS_ALL, REGION_NEEDS_KEY, REGION_NEEDS_HOME } kind;
     struct span key; /* REGION_NEEDS_KEY: the only key that the request reads */
 };
-struct region_need region_quorum_requirement_for_op(const struct region_state *s,
-                                                    const struct kv_op *op);
+struct region_quorum_requirement region_quorum_requirement_for_op(const struct region_state *s,
+                                                                  const struct kv_op *op);
 
 /* Requests a vote from another region. The receiver votes once it has applied the record positions
  * in `heads`. If `heads` is empty, it votes once it has applied everything that its own region has
@@ -63,7 +63,7 @@ enum region_quorum_step {
  * are copied. */
 struct region_quorum;
 struct region_quorum *region_quorum_open(struct region_sync *y, const struct region_voters *voters,
-                                         uint32_t group, struct region_need need,
+                                         uint32_t group, struct region_quorum_requirement need,
                                          const uint8_t *request_id, int64_t now_ms);
 void region_quorum_close(struct region_quorum *q); /* call before region_sync_close */
 enum region_quorum_step region_quorum_step(struct region_quorum *q, int64_t now_ms);
@@ -72,14 +72,14 @@ enum region_quorum_step region_quorum_step(struct region_quorum *q, int64_t now_
 void region_quorum_on_request_executed(struct region_quorum *q, bool state_is_loaded,
                                        int64_t now_ms);
 /* True if the request ran without first catching up with a majority of regions. */
-bool region_quorum_skipped_catch_up(const struct region_quorum *q);
+bool region_quorum_request_ran_without_catch_up(const struct region_quorum *q);
 void region_quorum_on_vote(struct region_quorum *q, struct span from, uint64_t id,
                            struct span heads);
 
 /* Checks this region's takeovers as the home of prefixes in the group. Returns true once it has
  * every GLOBAL_QUORUM write that the previous home regions have acknowledged, or can still
  * acknowledge. */
-bool region_quorum_takeover_is_confirmed(struct region_sync *y, uint32_t group);
+bool region_has_all_quorum_writes_of_old_home(struct region_sync *y, uint32_t group);
 
 /* True if a write of this request may have been discarded and stored as a conflict. That happens if
  * the home region was moved by force, the writing region was expelled, or a concurrent revocation

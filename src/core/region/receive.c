@@ -31,39 +31,39 @@ enum region_outcome region_predict_record_outcome(const struct region_state *s, 
         return REGION_EPOCH;
     if (origin == s->table->origin)
         return REGION_OWN;
-    if (!region_self_is_in_group(s, group) ||
-        !regions_accepts_record(s->table, group, origin, r->number))
+    if (!region_self_is_in_replication_group(s, group) ||
+        !regions_may_accept_replication_record(s->table, group, origin, r->number))
         return REGION_ENDED;
     if (!region_can_apply_records(s, group) || must_follow_restamp(s, r))
         return REGION_BUSY;
     if (r->number > applied + 1)
         return REGION_GAP;
-    if (chain != region_last_chain_hash(s, group, origin))
+    if (chain != region_get_hash_of_applied_records(s, group, origin))
         return REGION_CHAIN;
     if (r->unknown)
         return REGION_KIND;
     /* r->deps lists only the dependencies that are new since the writer's previous record. Check
      * the older dependencies as well, because anti-entropy may have copied the writer's earlier
      * records without them. */
-    return region_has_applied_vector(s, group, &r->deps) &&
-                   region_has_applied_vector(s, group,
-                                             region_vector_seen_by_writer(s, group, origin))
+    return region_has_applied_version_vector(s, group, &r->deps) &&
+                   region_has_applied_version_vector(s, group,
+                                                     region_vector_seen_by_writer(s, group, origin))
                ? REGION_APPLIED
                : REGION_DEPS;
 }
 
-static bool deps_proposed(const struct region_state *s, const struct region_arrival *a)
+static bool deps_proposed(const struct region_state *s, const struct region_received_record *a)
 {
     const struct region_vector *deps = &a->record->deps;
     for (size_t i = 0; i < deps->n; i++)
-        if (region_dependency_record_number(s, a->group, deps->items[i]) >
+        if (region_required_record_for_dependency(s, a->group, deps->items[i]) >
             a->proposed(a->context, a->group, deps->items[i].origin))
             return false;
     return true;
 }
 
-enum region_admission region_check_record_admission(const struct region_state *s,
-                                                    const struct region_arrival *a)
+enum region_admission region_admit_remote_record_to_raft_log(const struct region_state *s,
+                                                             const struct region_received_record *a)
 {
     enum region_outcome outcome =
         region_predict_record_outcome(s, a->group, a->origin, a->chain, a->record);
@@ -96,7 +96,7 @@ static bool had_seen(const struct region_state *s, uint32_t group, const struct 
 {
     if (here->origin == op->origin)
         return true;
-    const struct region_ended *e =
+    const struct region_retired_writer *e =
         region_find_retired_writer_id(state_table(s), group, here->origin);
     if (e && e->rewinds && r->epoch < e->epoch && here->number > e->common)
         return false;
@@ -119,23 +119,23 @@ static void receive_entry(struct region_state *s, uint32_t group, const struct e
         region_entry_store(s, group, op);
         if (entry_is_valid(&here) ? !had_seen(s, group, op, r, &here)
                                   : region_key_was_local_before_sharing(s, &here) ||
-                                        region_copy_is_outdated(s, op, &here))
+                                        region_copied_entry_is_older_than_local(s, op, &here))
             conflict_add(s, group, &here, op, NULL);
         else
-            keyring_retain_destroyed_versions(s, &here, op);
+            keyring_save_conflict_if_keys_destroyed(s, &here, op);
         return;
     }
-    region_save_losing_entry(s, group, &here, op);
+    anti_entropy_save_losing_write_for_abort(s, group, &here, op);
     /* Losing to the local entry `here` is not always a conflict. Anti-entropy may have copied
      * `here` from a region that had already applied `op`, so `here` may simply be a later write. */
     bool came_ahead = !entry_is_in_vector(&here, &s->groups[group].applied) &&
-                      op->number <= region_find_stream(s, group, op->origin)->ahead.number;
+                      op->number <= region_find_writer_state(s, group, op->origin)->ahead.number;
     if (order < 0 && !came_ahead)
         conflict_add(s, group, op, &here, NULL);
 }
 
 void region_apply_home_change_op(struct region_state *s, const struct region_op *op,
-                                 struct region_mark mark)
+                                 struct region_record_stamp mark)
 {
     if (op->kind == REGION_OP_HAND)
         (void)!regions_apply_home_handover(s->table, op->body, mark);
@@ -178,7 +178,8 @@ static void receive_op(struct region_state *s, const struct region_command *c,
     } else {
         if (op->kind == REGION_OP_ORIGIN ||
             !region_home_move_is_stale(s->table, op->body, c->group, r->hlc))
-            region_apply_home_change_op(s, op, (struct region_mark){ e.hlc, e.origin, e.number });
+            region_apply_home_change_op(s, op,
+                                        (struct region_record_stamp){ e.hlc, e.origin, e.number });
         return;
     }
     receive_entry(s, c->group, &e, r);

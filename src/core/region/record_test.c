@@ -23,7 +23,7 @@ TEST(siphash_as_others_have_it)
                    known[i].hash);
 }
 
-static const struct region_dot seen[] = { { 7, 3 }, { 9, 1 } };
+static const struct region_record_id seen[] = { { 7, 3 }, { 9, 1 } };
 static const struct region_held homes[] = { { { (const uint8_t *)"confman/", 8 }, 2 } };
 
 static struct region_record all_kinds(struct region_op *ops)
@@ -42,7 +42,7 @@ static struct region_record all_kinds(struct region_op *ops)
     return (struct region_record){ .number = 300,
                                    .epoch = 2,
                                    .hlc = region_hlc(1700000000000) + 1,
-                                   .deps = { (struct region_dot *)(uintptr_t)seen, 2, 0 },
+                                   .deps = { (struct region_record_id *)(uintptr_t)seen, 2, 0 },
                                    .time_ms = -1,
                                    .author = SPAN("ann"),
                                    .request = SPAN("0123456789abcdef"),

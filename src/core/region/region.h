@@ -25,13 +25,13 @@
 /*
  * Identifies a replication record by its writer's id (origin) and sequence number, starting at 1.
  */
-struct region_dot {
+struct region_record_id {
     uint64_t origin, number;
 };
 
 /* A version vector: the last record number of each writer, sorted by writer id, without zeros. */
 struct region_vector {
-    struct region_dot *items;
+    struct region_record_id *items;
     size_t n;
     size_t cap; /* 0 if the items belong to an arena */
 };
@@ -185,7 +185,8 @@ struct region_vector region_visible_version_vector(const struct region_state *s,
 const struct region_vector *region_stable_version_vector(const struct region_state *s,
                                                          uint32_t group);
 /* Returns the cumulative hash of the writer's applied records, or 0 if none is applied. */
-uint64_t region_last_chain_hash(const struct region_state *s, uint32_t group, uint64_t origin);
+uint64_t region_get_hash_of_applied_records(const struct region_state *s, uint32_t group,
+                                            uint64_t origin);
 /* Returns the version vector that the writer `origin` had when it wrote its last applied record. */
 const struct region_vector *region_vector_seen_by_writer(const struct region_state *s,
                                                          uint32_t group, uint64_t origin);
@@ -196,7 +197,7 @@ uint64_t region_cluster_id(const struct region_state *s);
 size_t region_count_tombstones(const struct region_state *s);
 
 /* A record that the last command applied, whether written in this region or another. */
-struct region_written {
+struct region_applied_record {
     uint32_t group;
     uint64_t origin; /* the writer's id */
     uint64_t number; /* the record's sequence number */
@@ -204,7 +205,8 @@ struct region_written {
     struct span bytes;
 };
 /* Returns the last command's records in order. They are valid until the next command. */
-const struct region_written *region_get_applied_records(const struct region_state *s, size_t *n);
+const struct region_applied_record *region_get_applied_records(const struct region_state *s,
+                                                               size_t *n);
 
 /* The result of applying another region's record. Only REGION_APPLIED changes the state. */
 enum region_outcome {
@@ -227,8 +229,8 @@ enum region_outcome region_predict_record_outcome(const struct region_state *s, 
                                                   const struct region_record *r);
 /* Returns the record number that must be applied to satisfy a dependency. If the dependency's
  * writer id is retired, the number is capped at its final record. */
-uint64_t region_dependency_record_number(const struct region_state *s, uint32_t group,
-                                         struct region_dot dep);
+uint64_t region_required_record_for_dependency(const struct region_state *s, uint32_t group,
+                                               struct region_record_id dep);
 /* Returns how many of the records that the vector names are permanently lost. */
 uint64_t region_count_lost_records(const struct region_state *s, uint32_t group,
                                    const struct region_vector *v);
@@ -241,8 +243,8 @@ int64_t region_clock_skew_wait_ms(const struct region_state *s, uint64_t hlc, in
 
 /* Returns a counter that increases when a version vector changes other than by applying a record:
  * anti-entropy ended, or records were discarded after a fork. Outboxes and subscriptions must then
- * be reset to region_applied_version_vector and region_last_chain_hash. */
-uint64_t region_vector_reset_count(const struct region_state *s);
+ * be reset to region_applied_version_vector and region_get_hash_of_applied_records. */
+uint64_t region_get_version_vector_reset_count(const struct region_state *s);
 /* True while the group is catching up, so that its keys may not match its version vector. */
 bool region_is_catching_up(const struct region_state *s, uint32_t group);
 /* True if the key's prefix is newly shared with this region, which has not yet received all of its
@@ -251,7 +253,7 @@ bool region_key_awaits_initial_sync(const struct region_state *s, struct span ke
 /* Returns ERR_OK if this region has a complete copy of the configs that it can pass on. Returns
  * ERR_REGION_ABSENT if the region was removed and deletes its copy, or ERR_REGION_JOINING if it is
  * new and still copying. */
-enum err region_check_configs_complete(const struct region_state *s) MUST_CHECK;
+enum err region_require_complete_config_replica(const struct region_state *s) MUST_CHECK;
 /* Returns the highest revision that may be compacted now, or INT64_MAX for no limit. An unfinished
  * anti-entropy run holds compaction back: if its source region is lost, the copied keys must revert
  * to their previous versions.
@@ -263,16 +265,16 @@ int64_t region_max_compactable_revision(const struct region_state *s);
  * or changed their password. */
 const struct span *region_get_users_to_log_out(const struct region_state *s, size_t *n);
 
-struct region_counts { /* counted since this state was opened or loaded */
+struct region_stats { /* counted since this state was opened or loaded */
     uint64_t conflicts, repaired;
 };
-struct region_counts region_get_stats(const struct region_state *s);
+struct region_stats region_get_stats(const struct region_state *s);
 
 /* The request ids of writes are remembered for REGION_REQUEST_MS, up to REGION_REQUESTS_MAX of
- * them. region_find_request_revision returns the local revision of the write with the given id, or
- * 0 if the id is unknown. */
+ * them. region_find_revision_by_request_id returns the local revision of the write with the given
+ * id, or 0 if the id is unknown. */
 enum { REGION_REQUEST_MS = 600000, REGION_REQUESTS_MAX = 100000 };
-int64_t region_find_request_revision(const struct region_state *s, const uint8_t *id);
+int64_t region_find_revision_by_request_id(const struct region_state *s, const uint8_t *id);
 
 /* ---- entries ---- */
 
@@ -280,14 +282,15 @@ int64_t region_find_request_revision(const struct region_state *s, const uint8_t
  * The replication metadata of a key's current value or tombstone. Competing writes are ordered by
  * how often the home region had moved, then by timestamp (hlc), writer id and record number.
  */
-struct region_entry {
+struct region_key_metadata {
     uint64_t hlc;    /* the write's hybrid logical clock timestamp */
     uint64_t origin; /* the writer's id */
     uint64_t number; /* the record's sequence number; 0 if the key has no replicated value */
     bool tombstone;
     const struct kv_version *version; /* NULL for a tombstone or no entry */
 };
-struct region_entry region_get_key_entry(const struct region_state *s, struct span key);
+struct region_key_metadata region_get_key_replication_metadata(const struct region_state *s,
+                                                               struct span key);
 
 /* The namespace of an entry's name. Stored: append, never renumber. */
 enum region_space { REGION_KEY, REGION_USER, REGION_ROLE, REGION_PART, REGION_SPACES };
@@ -315,7 +318,7 @@ struct region_conflict {
     struct span value; /* the losing value */
     /* For a secret: when the conflict was recorded, or 0 before cluster version 21. */
     int64_t recorded_ms;
-    bool after_removal; /* saves an earlier true result of region_conflict_is_after_removal */
+    bool after_removal; /* caches region_conflict_postdates_secret_removal */
 };
 /* Decodes the value of a conflict key. Spans point into it or the arena. May return ERR_CORRUPT. */
 enum err region_conflict_decode(struct span bytes, struct arena *arena,
@@ -331,19 +334,19 @@ struct span region_conflict_value_to_restore(const struct region_state *s,
 /* True if the secret was removed before the conflict `c` was recorded, but the removal reached this
  * region only afterwards. The caller should save the result in c->after_removal, because compaction
  * drops the tombstone from which it is computed. */
-bool region_conflict_is_after_removal(const struct region_state *s, const struct region_conflict *c,
-                                      int64_t revision);
+bool region_conflict_postdates_secret_removal(const struct region_state *s,
+                                              const struct region_conflict *c, int64_t revision);
 
 /* True if restoring the conflict could bring back a credential, permission, secret or transit key
  * that was revoked or destroyed. */
-bool region_restore_may_undo_revocation(const struct region_conflict *c);
+bool region_conflict_restore_may_undo_revocation(const struct region_conflict *c);
 
 /* True for the key of a revoked token or mesh certificate (denylist.c). */
 bool region_is_denylist_key(struct span key);
 /* Compares two values of a denylist key. Returns true if `lost` has not expired and revokes more
  * than `current`: either `current` is empty, or it only schedules a revocation that `lost` makes
  * immediate. */
-bool region_denylist_value_is_needed(struct span lost, struct span current, int64_t now_ms);
+bool region_lost_denylist_value_revokes_more(struct span lost, struct span current, int64_t now_ms);
 
 /* True for the key of a revocation marker: an internal tombstone that replicates a revocation
  * (revocation.c). Users never write such keys. */

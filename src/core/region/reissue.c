@@ -10,14 +10,14 @@ void region_rereplication_stop(struct region_sync *y)
     region_snapshot_close(y->reissuing);
     y->reissuing = NULL;
     y->reissue_group = 1;
-    restamp_clear_queue(y);
+    clock_correction_clear_write_queue(y);
 }
 
 static void reissue(struct region_sync *y, const struct entry *e)
 {
     y->reissued++;
     if ((*y->state)->table->renewing == REGION_END_RESTAMPED)
-        restamp_enqueue(y, e);
+        clock_correction_enqueue_write(y, e);
     else
         sync_propose(y, (struct region_command){
                             .kind = REGION_DO_REISSUE, .number = e->space, .bytes = e->key });
@@ -97,11 +97,12 @@ static bool reissue_markers(struct region_sync *y, const struct region_state *s)
 static bool reissue_abandoned_branch(struct region_sync *y, const struct region_state *s)
 {
     bool restamps = s->table->renewing == REGION_END_RESTAMPED;
-    if (!y->reissuing && (restamps ? restamp_propose_queued(y)
+    if (!y->reissuing && (restamps ? clock_correction_propose_queued_writes(y)
                                    : y->reissue_group == AUTH_GROUP && reissue_markers(y, s)))
         return true;
     for (; y->reissue_group <= REGION_GROUPS_MAX; y->reissue_group++)
-        if (region_self_is_in_group(s, y->reissue_group) && !scan_group(y, y->reissue_group))
+        if (region_self_is_in_replication_group(s, y->reissue_group) &&
+            !scan_group(y, y->reissue_group))
             return true;
     sync_propose(y,
                  (struct region_command){ .kind = REGION_DO_RESUME, .origin = s->table->origin });
@@ -111,7 +112,7 @@ static bool reissue_abandoned_branch(struct region_sync *y, const struct region_
 bool region_rereplication_step(struct region_sync *y)
 {
     const struct region_state *s = *y->state;
-    struct region_move move;
+    struct region_home_move move;
     if (y->reissue_version != s->table->version ||
         (y->reissuing && !region_snapshot_is_valid(y->reissuing)))
         region_rereplication_stop(y);
@@ -120,7 +121,7 @@ bool region_rereplication_step(struct region_sync *y)
         return reissue_abandoned_branch(y, s);
     if (!regions_find_due_home_move(s->table, &move))
         return false;
-    const struct region_rule *rule = region_find_prefix_rule_for_key(s->table, move.prefix);
+    const struct region_prefix_rule *rule = region_find_prefix_rule_for_key(s->table, move.prefix);
     uint32_t group = rule->group;
     if (move.kind == REGION_MOVE_OPEN && y->status.doubtful_copy_epoch != state_table(s)->epoch &&
         region_copy_is_doubtful(s, rule)) {

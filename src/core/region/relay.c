@@ -7,7 +7,7 @@ enum {
     RETRY_MS = 1000,       /* delay after a source could not continue the stream */
 };
 
-static int find_usable_offer(const struct region_choice *c, struct span name)
+static int find_usable_offer(const struct region_relay_candidates *c, struct span name)
 {
     for (int i = 0; i < c->n; i++)
         if (c->offers[i].usable && span_equal(c->offers[i].name, name))
@@ -15,7 +15,7 @@ static int find_usable_offer(const struct region_choice *c, struct span name)
     return -1;
 }
 
-static int preferred_source(const struct region_choice *c)
+static int preferred_source(const struct region_relay_candidates *c)
 {
     for (const char *at = c->hubs; *at;) {
         struct span name = span_of(at, 0);
@@ -32,7 +32,7 @@ static int preferred_source(const struct region_choice *c)
 }
 
 /* Returns the region, other than the current source, that has the most of the missing records. */
-static int furthest_source(const struct region_choice *c, int source)
+static int furthest_source(const struct region_relay_candidates *c, int source)
 {
     uint64_t most = c->received;
     int best = -1;
@@ -46,7 +46,7 @@ static int furthest_source(const struct region_choice *c, int source)
     return best;
 }
 
-static int choose(struct region_relay *r, const struct region_choice *c, int64_t now_ms)
+static int choose(struct region_relay *r, const struct region_relay_candidates *c, int64_t now_ms)
 {
     int source = c->source >= 0 && c->offers[c->source].usable ? c->source : -1;
     if (c->received >= c->last)
@@ -65,7 +65,7 @@ static int choose(struct region_relay *r, const struct region_choice *c, int64_t
     return first >= 0 ? first : source >= 0 ? source : other;
 }
 
-int region_relay_choose_source(struct region_relay *r, const struct region_choice *c,
+int region_relay_choose_source(struct region_relay *r, const struct region_relay_candidates *c,
                                int64_t now_ms)
 {
     int chosen = choose(r, c, now_ms);
@@ -79,7 +79,7 @@ void region_relay_on_records(struct region_relay *r)
     r->wanting_ms = 0;
 }
 
-void region_relay_on_source_gone(struct region_relay *r, int64_t now_ms)
+void region_relay_on_records_unavailable(struct region_relay *r, int64_t now_ms)
 {
     *r = (struct region_relay){ .stay_ms = now_ms + RETRY_MS };
 }

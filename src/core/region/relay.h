@@ -19,7 +19,7 @@ struct region_offer {
     bool heard;
 };
 
-struct region_choice {
+struct region_relay_candidates {
     const char *hubs;   /* region names, separated by commas or spaces */
     struct span self;   /* this region's name */
     struct span writer; /* the region that writes the records; empty if its writer id is retired */
@@ -37,16 +37,16 @@ struct region_relay {
 };
 
 /* Returns the index of the offer to receive the writer's records from, or -1. Call every 100 ms. */
-int region_relay_choose_source(struct region_relay *r, const struct region_choice *c,
+int region_relay_choose_source(struct region_relay *r, const struct region_relay_candidates *c,
                                int64_t now_ms);
 void region_relay_on_records(struct region_relay *r); /* Call when records have arrived. */
 /* Call when the source region cannot send the next records. */
-void region_relay_on_source_gone(struct region_relay *r, int64_t now_ms);
+void region_relay_on_records_unavailable(struct region_relay *r, int64_t now_ms);
 
 /* ---- proposing a received record ---- */
 
 /* A writer's next replication record, as the leader has received it. */
-struct region_arrival {
+struct region_received_record {
     uint32_t group;
     uint64_t origin; /* the writer's id */
     uint64_t chain;  /* cumulative hash of the writer's earlier records */
@@ -74,5 +74,6 @@ enum region_admission {
  * A record that could be applied now (region_predict_record_outcome) must be admitted, unless its
  * timestamp is in the future (REGION_WAIT_CLOCK). Nothing else would deliver that record, so
  * holding it back would stall replication forever. */
-enum region_admission region_check_record_admission(const struct region_state *s,
-                                                    const struct region_arrival *a);
+enum region_admission
+region_admit_remote_record_to_raft_log(const struct region_state *s,
+                                       const struct region_received_record *a);

@@ -26,7 +26,7 @@ bool region_sync_peer_is_ahead(const struct region_sync *y, struct span region)
     const struct region_state *s = *y->state;
     const struct peer *p = sync_peer_find(y, region);
     for (uint32_t group = 1; s && p && group <= REGION_GROUPS_MAX; group++)
-        if (p->groups[group].told && region_self_is_in_group(s, group) &&
+        if (p->groups[group].told && region_self_is_in_replication_group(s, group) &&
             region_vector_get(&p->groups[group].heads.applied, s->table->origin) >
                 region_vector_get(&s->groups[group].applied, s->table->origin))
             return true;
@@ -43,14 +43,15 @@ bool region_detect_diverged_history(struct region_sync *y)
         for (size_t j = 0; j < t->n_groups; j++) {
             struct peer *p = y->peers.items[i];
             uint32_t group = t->groups[j].id;
-            if (p->groups[group].told && region_self_is_in_group(s, group) &&
+            if (p->groups[group].told && region_self_is_in_replication_group(s, group) &&
                 detect_own_fork(y, &p->groups[group], group))
                 return true;
         }
-    for (const struct region_ended *e = t->ended; e < t->ended + t->n_ended; e++) {
-        uint64_t chain = region_last_chain_hash(s, e->group, e->origin);
-        if (region_self_is_in_group(s, e->group) &&
-            sync_history_hash_differs(y, e->group, e->origin, (struct tail){ e->last, e->chain })) {
+    for (const struct region_retired_writer *e = t->ended; e < t->ended + t->n_ended; e++) {
+        uint64_t chain = region_get_hash_of_applied_records(s, e->group, e->origin);
+        if (region_self_is_in_replication_group(s, e->group) &&
+            sync_history_hash_differs_from_local(y, e->group, e->origin,
+                                                 (struct history_position){ e->last, e->chain })) {
             sync_propose(y, (struct region_command){ .kind = REGION_DO_FORKED,
                                                      .group = e->group,
                                                      .origin = e->origin,
@@ -61,7 +62,7 @@ bool region_detect_diverged_history(struct region_sync *y)
     return false;
 }
 
-static bool end_is_verified(const struct region_sync *y, const struct region_ended *e)
+static bool end_is_verified(const struct region_sync *y, const struct region_retired_writer *e)
 {
     const struct region_state *s = *y->state;
     uint64_t chain;
@@ -75,7 +76,7 @@ static bool end_is_verified(const struct region_sync *y, const struct region_end
     return sync_lookup_history_hash(y, e->group, e->origin, e->last, &chain) && chain == e->chain;
 }
 
-uint64_t region_sync_find_groups_that_may_fork(const struct region_sync *y, struct span gossip)
+uint64_t region_sync_find_possibly_diverged_groups(const struct region_sync *y, struct span gossip)
 {
     struct region_table t, next;
     struct arena arena;
@@ -89,7 +90,7 @@ uint64_t region_sync_find_groups_that_may_fork(const struct region_sync *y, stru
     return groups;
 }
 
-bool region_sync_would_lose_deletions(const struct region_sync *y, struct span gossip)
+bool region_sync_new_table_would_undo_deletions(const struct region_sync *y, struct span gossip)
 {
     const struct region_state *s = *y->state;
     struct region_table t, next;
@@ -99,7 +100,8 @@ bool region_sync_would_lose_deletions(const struct region_sync *y, struct span g
     bool readable = s && regions_gossip_decode_tables(gossip, &arena, &t, &next);
     for (size_t i = 0; readable && !loses && i < s->rows.n; i++) {
         const struct row *row = &s->rows.items[i];
-        const struct region_ended *e = region_find_retired_writer_id(&t, row->group, row->origin);
+        const struct region_retired_writer *e =
+            region_find_retired_writer_id(&t, row->group, row->origin);
         loses = !row->fate && region_find_by_writer_id(&t, row->origin) < 0 &&
                 row->forgotten > (e ? e->last : 0);
     }
@@ -112,7 +114,8 @@ static void propose_origin(struct region_sync *y, const struct bisection *b)
 {
     const struct region_state *s = *y->state;
     struct region_command c = { .kind = REGION_DO_ORIGIN, .number = b->version };
-    if (s->table->renewing == REGION_END_RESTAMPED && !restamp_is_ready(y, b->endings, &c.chain))
+    if (s->table->renewing == REGION_END_RESTAMPED &&
+        !clock_correction_may_switch_writer_id(y, b->endings, &c.chain))
         return;
     if (s->table->renewing == REGION_END_RESTAMPED)
         c.origin = y->restamp.hlc;
@@ -123,11 +126,12 @@ static void propose_origin(struct region_sync *y, const struct bisection *b)
 
 /* ---- choosing which of two diverged histories survives ---- */
 
-static struct tail own_tail(const struct region_sync *y, uint32_t group)
+static struct history_position own_tail(const struct region_sync *y, uint32_t group)
 {
     const struct region_state *s = *y->state;
-    return (struct tail){ region_vector_get(&s->groups[group].applied, s->table->origin),
-                          region_last_chain_hash(s, group, s->table->origin) };
+    return (
+        struct history_position){ region_vector_get(&s->groups[group].applied, s->table->origin),
+                                  region_get_hash_of_applied_records(s, group, s->table->origin) };
 }
 
 /* Whether a region's copy of our stream matches our own history. BRANCH_UNKNOWN means that a fork
@@ -139,7 +143,7 @@ static enum branch branch_of(const struct region_sync *y, const struct report *r
     const struct region_state *s = *y->state;
     uint64_t origin = s->table->origin, chain;
     if (r->tail.number > own_tail(y, r->group).number ||
-        sync_history_hash_differs(y, r->group, origin, r->tail))
+        sync_history_hash_differs_from_local(y, r->group, origin, r->tail))
         return BRANCH_OTHER;
     bool unknown = s->table->renewing == REGION_END_FORKED &&
                    r->tail.number > region_vector_get(&s->groups[r->group].stable, origin) &&
@@ -166,7 +170,7 @@ static const struct report *furthest_report(const struct region_sync *y, uint32_
 static bool ask_next_region(struct region_sync *y, struct bisection *b, size_t from)
 {
     const struct regions *t = (*y->state)->table;
-    struct tail last = b->endings[b->group].last;
+    struct history_position last = b->endings[b->group].last;
     for (b->report = from; b->report < t->reports.n; b->report++) {
         const struct report *r = &t->reports.items[b->report];
         if (r->group == b->group && r->tail.number == last.number && r->tail.chain == last.chain) {
@@ -187,11 +191,11 @@ static void begin_group(struct region_sync *y, struct bisection *b)
     const struct report *other = furthest_report(y, b->group, BRANCH_OTHER);
     if (!other)
         other = furthest_report(y, b->group, BRANCH_UNKNOWN);
-    struct tail mine = own_tail(y, b->group), *last = &b->endings[b->group].last;
+    struct history_position mine = own_tail(y, b->group), *last = &b->endings[b->group].last;
     *last = other ? other->tail : mine;
     if (!other && t->renewing == REGION_END_RESTAMPED) {
         const struct report *taken = furthest_report(y, b->group, BRANCH_OURS);
-        *last = taken ? taken->tail : (struct tail){ 0 };
+        *last = taken ? taken->tail : (struct history_position){ 0 };
     }
     b->high = last->number < mine.number ? last->number : mine.number;
     b->low = b->common = other ? 0 : b->high;
@@ -205,8 +209,8 @@ static void begin_group(struct region_sync *y, struct bisection *b)
 static void end_group(struct region_sync *y, struct bisection *b)
 {
     const struct regions *t = (*y->state)->table;
-    struct ending *e = &b->endings[b->group];
-    e->common = (struct tail){ b->common, e->last.chain };
+    struct writer_final_position *e = &b->endings[b->group];
+    e->common = (struct history_position){ b->common, e->last.chain };
     e->uncertain = b->high > b->common ? b->high : 0;
     /* After a fork, discarded users, roles and credentials are not replicated again (reissue.c), so
      * the group must stay flagged as having discarded entries. Any nonzero `uncertain` sets that
@@ -218,7 +222,8 @@ static void end_group(struct region_sync *y, struct bisection *b)
     if (b->common != e->last.number)
         sync_lookup_history_hash(y, b->group, t->origin, b->common, &e->common.chain);
     if (own_tail(y, b->group).number > b->common)
-        e->rewinds = UINT32_C(1) << region_find(&t->next.table, regions_local_name(t));
+        e->rewinds =
+            UINT32_C(1) << region_find_index_by_name(&t->next.table, regions_local_name(t));
     bool unknown_survives = !furthest_report(y, b->group, BRANCH_OTHER);
     for (size_t i = 0; i < t->reports.n; i++) {
         const struct report *r = &t->reports.items[i];
@@ -283,7 +288,7 @@ static void bisect(struct region_sync *y, struct bisection *b)
         buf_u8(q, (uint8_t)b->group);
         buf_u64(q, (*y->state)->table->origin);
         buf_varint(q, next_probe(b, x->serial));
-        sync_send_exchange_request(y);
+        sync_send_request_to_peer(y);
         return;
     }
     if (b->group > REGION_GROUPS_MAX)
@@ -292,7 +297,7 @@ static void bisect(struct region_sync *y, struct bisection *b)
     y->duty_ms = y->now_ms + SYNC_RETRY_MS;
 }
 
-bool region_renew_writer_id_step(struct region_sync *y)
+bool region_run_writer_id_change_step(struct region_sync *y)
 {
     const struct regions *t = (*y->state)->table;
     struct bisection *b = &y->bisection;

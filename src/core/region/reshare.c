@@ -13,8 +13,8 @@
 #include "core/region/sync_int.h"
 #include "core/region/typed.h"
 
-const struct region_rule *region_entry_find_prefix_rule(const struct region_state *s,
-                                                        const struct entry *e)
+const struct region_prefix_rule *region_entry_find_prefix_rule(const struct region_state *s,
+                                                               const struct entry *e)
 {
     if (e->space == REGION_PART)
         return region_find_prefix_rule_for_key(s->table, crdt_key_from_part_name(e->key));
@@ -24,7 +24,7 @@ const struct region_rule *region_entry_find_prefix_rule(const struct region_stat
 bool region_entry_predates_prefix_rule(const struct region_state *s, uint32_t group,
                                        const struct entry *e)
 {
-    const struct region_rule *rule =
+    const struct region_prefix_rule *rule =
         state_table(s)->cut ? region_entry_find_prefix_rule(s, e) : NULL;
     return rule && rule->since && (e->hlc <= rule->since || group != rule->group);
 }
@@ -38,22 +38,22 @@ bool region_key_was_local_before_sharing(const struct region_state *s, const str
      * timestamp from an earlier period in which its prefix was shared. When such a prefix is shared
      * again, only the keys of the region that shares it (`founder`) are replicated. The other
      * regions' keys count as local. */
-    const struct region_rule *rule = region_entry_find_prefix_rule(s, e);
+    const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, e);
     return rule &&
            (!e->hlc || rule->type ||
             (!rule->previous_group && !span_equal(rule->founder, regions_local_name(s->table))));
 }
 
-bool region_entry_synced_under_old_rule(const struct region_state *s, const struct entry *e)
+bool region_entry_synced_under_old_prefix_rule(const struct region_state *s, const struct entry *e)
 {
-    const struct region_rule *rule =
+    const struct region_prefix_rule *rule =
         e->fate == FATE_UNSTAMPED && e->hlc ? region_entry_find_prefix_rule(s, e) : NULL;
     return rule && e->hlc <= rule->since && !region_key_was_local_before_sharing(s, e);
 }
 
 /* ---- failures during the copy ---- */
 
-static bool is_copy(const struct region_state *s, const struct region_rule *rule,
+static bool is_copy(const struct region_state *s, const struct region_prefix_rule *rule,
                     const struct entry *e)
 {
     return region_has_copy_recovery(s) && rule && rule->previous_group && e->hlc == rule->since + 1;
@@ -61,46 +61,47 @@ static bool is_copy(const struct region_state *s, const struct region_rule *rule
 
 static bool has_failed_since(const struct region_table *t, struct span name, uint64_t epoch)
 {
-    for (const struct region_ended *e = t->ended; e < t->ended + t->n_ended; e++)
+    for (const struct region_retired_writer *e = t->ended; e < t->ended + t->n_ended; e++)
         if (e->epoch > epoch && span_equal(e->name, name))
             return true;
     return false;
 }
 
-bool region_copy_is_redundant(const struct region_state *s, const struct entry *lost,
-                              const struct entry *won)
+bool region_losing_entry_is_redundant_copy(const struct region_state *s, const struct entry *lost,
+                                           const struct entry *won)
 {
-    const struct region_rule *rule = region_entry_find_prefix_rule(s, lost);
+    const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, lost);
     if (is_copy(s, rule, lost))
         return won->there && won->hlc > lost->hlc;
     /* `lost` may be a copy made for an earlier rule, if the rule changed again while this region
      * was removed. In that case, the earlier rule's fallback region (`heir`) has finished copying
      * the prefix. */
     const struct region_table *former = &s->table->former.table;
-    const struct region_rule *was = rule ? region_get_prefix_rule(former, rule->prefix) : NULL;
-    return was && is_copy(s, was, lost) && region_find(former, was->heir) >= 0 &&
+    const struct region_prefix_rule *was =
+        rule ? region_get_prefix_rule(former, rule->prefix) : NULL;
+    return was && is_copy(s, was, lost) && region_find_index_by_name(former, was->heir) >= 0 &&
            !has_failed_since(state_table(s), was->heir, former->epoch);
 }
 
-bool region_copy_is_outdated(const struct region_state *s, const struct entry *copy,
-                             const struct entry *here)
+bool region_copied_entry_is_older_than_local(const struct region_state *s, const struct entry *copy,
+                                             const struct entry *here)
 {
-    return region_entry_synced_under_old_rule(s, here) &&
+    return region_entry_synced_under_old_prefix_rule(s, here) &&
            is_copy(s, region_entry_find_prefix_rule(s, copy), copy) &&
            copy->time_ms < here->time_ms;
 }
 
 /* Returns the writer id that has finished the prefix's copy, or 0. */
-static uint64_t find_copier(const struct regions *r, const struct region_rule *rule)
+static uint64_t find_copier(const struct regions *r, const struct region_prefix_rule *rule)
 {
-    const struct home *h = region_find_home_of_prefix(r, rule->prefix);
+    const struct prefix_home *h = region_find_home_of_prefix(r, rule->prefix);
     for (size_t i = 0; i < r->turns.n; i++)
         if (&r->homes.items[r->turns.items[i].home] == h && r->turns.items[i].turn == 0)
             return r->turns.items[i].origin;
     return 0;
 }
 
-bool region_copy_is_doubtful(const struct region_state *s, const struct region_rule *rule)
+bool region_copy_is_doubtful(const struct region_state *s, const struct region_prefix_rule *rule)
 {
     const struct region_table *t = state_table(s);
     uint64_t copier = find_copier(s->table, rule);
@@ -114,10 +115,10 @@ bool region_copy_is_doubtful(const struct region_state *s, const struct region_r
     return false;
 }
 
-uint64_t region_last_confirmed_cut(const struct region_state *s)
+uint64_t region_last_confirmed_rule_change_time(const struct region_state *s)
 {
     const struct region_table *next = regions_proposed_table(s->table);
-    if (!region_self_is_in_group(s, AUTH_GROUP))
+    if (!region_self_is_in_replication_group(s, AUTH_GROUP))
         return UINT64_MAX;
     return (next ? next : state_table(s))->cut;
 }
@@ -128,9 +129,9 @@ uint64_t region_last_confirmed_cut(const struct region_state *s)
 void region_detect_forgotten_rule_change(struct region_state *s, uint64_t confirmed, int64_t now_ms)
 {
     const struct region_table *t = state_table(s);
-    for (const struct region_rule *rule = t->rules; rule < t->rules + t->n_rules; rule++)
+    for (const struct region_prefix_rule *rule = t->rules; rule < t->rules + t->n_rules; rule++)
         if (region_has_copy_recovery(s) && !s->table->renewing && rule->previous_group &&
-            rule->since > confirmed && region_self_is_in_group(s, rule->group))
+            rule->since > confirmed && region_self_is_in_replication_group(s, rule->group))
             region_table_freeze_writes(s->table, REGION_END_FORKED, now_ms);
 }
 
@@ -138,10 +139,12 @@ void region_detect_forgotten_rule_change(struct region_state *s, uint64_t confir
  * replicates the prefix's existing keys (rule->founder) has not failed since. The founder's data is
  * then newer than ours. So if we have a key that the founder did not send, the key has been
  * deleted. */
-static bool founder_has_newer_keys(const struct region_state *s, const struct region_rule *rule)
+static bool founder_has_newer_keys(const struct region_state *s,
+                                   const struct region_prefix_rule *rule)
 {
     const struct region_table *t = state_table(s);
-    if (!region_has_copy_recovery(s) || !region_in_group(t, rule->founder, rule->group) ||
+    if (!region_has_copy_recovery(s) ||
+        !region_is_in_replication_group(t, rule->founder, rule->group) ||
         region_copy_is_doubtful(s, rule))
         return false;
     for (size_t i = t->n_ended; i-- > 0 && !span_equal(t->ended[i].name, rule->founder);)
@@ -155,7 +158,8 @@ static bool founder_has_newer_keys(const struct region_state *s, const struct re
 void region_sync_on_backup_restored(struct region_sync *y)
 {
     const struct region_state *s = *y->state;
-    if (!region_self_is_in_group(s, AUTH_GROUP) || s->table->renewing || s->table->joining.n)
+    if (!region_self_is_in_replication_group(s, AUTH_GROUP) || s->table->renewing ||
+        s->table->joining.n)
         return;
     y->backup.revision = (uint64_t)kv_revision(s->kv);
     y->backup.epoch = state_table(s)->epoch;
@@ -171,7 +175,7 @@ static struct backup_note stored_backup(const struct region_state *s)
     return good ? b : (struct backup_note){ 0 };
 }
 
-bool region_sync_encode_restore_marker(struct region_sync *y, struct buf *out)
+bool region_sync_encode_backup_restore_marker(struct region_sync *y, struct buf *out)
 {
     if (y->backup.revision && stored_backup(*y->state).revision == y->backup.revision)
         y->backup = (struct backup_note){ 0 };
@@ -193,11 +197,11 @@ bool region_sync_encode_restore_marker(struct region_sync *y, struct buf *out)
  * A failure of another region matters only if the prefix's rule was replaced, because the failed
  * region may then have had the only copy of the keys. */
 static bool restore_is_only_failure(const struct region_state *s, struct backup_note backup,
-                                    const struct region_rule *rule)
+                                    const struct region_prefix_rule *rule)
 {
     const struct region_table *t = state_table(s);
     size_t restores = 0;
-    for (const struct region_ended *e = t->ended; e < t->ended + t->n_ended; e++) {
+    for (const struct region_retired_writer *e = t->ended; e < t->ended + t->n_ended; e++) {
         if (e->epoch <= backup.epoch || e->why == REGION_END_RESTAMPED)
             continue;
         bool own = span_equal(e->name, regions_local_name(s->table));
@@ -213,7 +217,7 @@ static bool restore_is_only_failure(const struct region_state *s, struct backup_
  * that group. */
 bool region_entry_was_copied_by_its_writer(const struct region_state *s, const struct entry *e)
 {
-    const struct region_rule *rule = region_entry_find_prefix_rule(s, e);
+    const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, e);
     return s->table->restore_rules && e->fate == FATE_REVIEW && rule && rule->previous_group &&
            e->hlc <= rule->since && find_copier(s->table, rule) == e->origin;
 }
@@ -239,14 +243,14 @@ void region_save_late_write_as_conflict(struct region_state *s, const struct ent
 {
     uint32_t group = region_entry_group_id(s, late);
     struct entry here = region_entry_find(s, late->space, late->key);
-    if (region_self_is_in_group(s, group))
+    if (region_self_is_in_replication_group(s, group))
         conflict_add(s, group, late, &here, "moved");
 }
 
 static void regroup_item(struct region_state *s, struct non_kv_item *x)
 {
     struct entry e = region_entry_from_non_kv_item(s, x);
-    const struct region_rule *rule = region_entry_find_prefix_rule(s, &e);
+    const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, &e);
     if (!rule || (e.space == REGION_PART) != (rule->type != REGION_TYPE_LAST) ||
         (e.fate == FATE_UNSTAMPED && e.there == THERE_DELETED))
         non_kv_item_remove(s, x);
@@ -265,23 +269,24 @@ void region_move_crdt_parts_to_new_group(struct region_state *s)
 /* True once the change to the sharing rule `rule` is complete in this region. Entries that remain
  * from the prefix's earlier rule will then never be replaced by replication or anti-entropy, and
  * can be deleted. */
-static bool is_settled(const struct region_state *s, const struct region_rule *rule)
+static bool is_settled(const struct region_state *s, const struct region_prefix_rule *rule)
 {
-    if (s->table->renewing || regions_removal_reason(s->table))
+    if (s->table->renewing || regions_local_region_removal_reason(s->table))
         return false;
-    return !region_self_is_in_group(s, rule->group) ||
+    return !region_self_is_in_replication_group(s, rule->group) ||
            (!region_is_catching_up(s, rule->group) && region_is_initial_sync_done(s->table, rule));
 }
 
 static bool is_leftover(const struct region_state *s, const struct entry *e)
 {
-    const struct region_rule *rule = e->fate && e->hlc ? region_entry_find_prefix_rule(s, e) : NULL;
+    const struct region_prefix_rule *rule =
+        e->fate && e->hlc ? region_entry_find_prefix_rule(s, e) : NULL;
     return rule && rule->since && is_settled(s, rule);
 }
 
-bool region_entry_is_orphaned(const struct region_state *s, const struct entry *e)
+bool region_entry_is_unknown_to_replication(const struct region_state *s, const struct entry *e)
 {
-    const struct region_rule *rule = region_entry_find_prefix_rule(s, e);
+    const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, e);
     if (!rule || e->space != REGION_KEY || e->there != THERE_VALUE || keys_is_reserved(e->key))
         return false;
     return rule->type ? !region_count_crdt_parts(s, e->key) : !e->hlc && is_settled(s, rule);
@@ -292,16 +297,16 @@ void prefix_rule_delete_leftover_key(struct region_state *s, uint8_t space, stru
 {
     struct entry here = region_entry_find(s, space, key);
     struct entry none = { .key = key, .space = space, .time_ms = now_ms };
-    bool stray = s->failover_rules && region_entry_is_orphaned(s, &here);
+    bool stray = s->failover_rules && region_entry_is_unknown_to_replication(s, &here);
     if (!stray && !is_leftover(s, &here))
         return;
-    const struct region_rule *rule = region_entry_find_prefix_rule(s, &here);
-    bool listed = region_self_is_in_group(s, rule->group);
+    const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, &here);
+    bool listed = region_self_is_in_replication_group(s, rule->group);
     region_entry_store(s, rule->group, &none);
     if (outdated && region_key_was_local_before_sharing(s, &here))
         return;
     if ((listed && !founder_has_newer_keys(s, rule)) ||
-        !region_entry_synced_under_old_rule(s, &here))
+        !region_entry_synced_under_old_prefix_rule(s, &here))
         conflict_add(s, rule->group, &here, &none, NULL);
     s->counts.repaired += stray && listed && !region_is_catching_up(s, rule->group);
 }
@@ -317,7 +322,7 @@ static bool peers_are_frozen(const struct region_sync *y, uint32_t group,
     const struct region_table *t = state_table(*y->state);
     for (size_t i = 0; i < y->peers.n; i++) {
         const struct peer *p = y->peers.items[i];
-        if (region_in_group(t, name_of(&p->name), group) &&
+        if (region_is_in_replication_group(t, name_of(&p->name), group) &&
             (p->groups[group].counted_epoch != t->epoch ||
              !region_vector_dominates(&p->groups[group].counted, v)))
             return false;
@@ -360,7 +365,7 @@ static bool visit_leftover(void *context, const struct entry *e)
 {
     struct region_sync *y = context;
     const struct region_state *s = *y->state;
-    if (is_leftover(s, e) || (s->failover_rules && region_entry_is_orphaned(s, e))) {
+    if (is_leftover(s, e) || (s->failover_rules && region_entry_is_unknown_to_replication(s, e))) {
         y->sweep.found = true;
         sync_propose(y, (struct region_command){ .kind = REGION_DO_LEFTOVER,
                                                  .flag = region_value_is_from_stale_backup(y, e),
@@ -377,7 +382,7 @@ static uint32_t settled_groups(const struct region_state *s)
 {
     const struct region_table *t = state_table(s);
     uint32_t changed = 0, unsettled = 0;
-    for (const struct region_rule *rule = t->rules; rule < t->rules + t->n_rules; rule++) {
+    for (const struct region_prefix_rule *rule = t->rules; rule < t->rules + t->n_rules; rule++) {
         uint32_t bit = UINT32_C(1) << (rule->group - 1);
         changed |= rule->since ? bit : 0;
         unsettled |= rule->since && !is_settled(s, rule) ? bit : 0;

@@ -10,7 +10,7 @@
 bool region_key_was_local_before_sharing(const struct region_state *s, const struct entry *e);
 /* True if `e` is a local key below a shared prefix that replication does not know about. It would
  * never be sent to other regions, and never be removed here. */
-bool region_entry_is_orphaned(const struct region_state *s, const struct entry *e);
+bool region_entry_is_unknown_to_replication(const struct region_state *s, const struct entry *e);
 
 /* True from cluster version 22 on. That version can recover if a region fails while a prefix's keys
  * are being copied after a change of its sharing rule. */
@@ -20,21 +20,21 @@ static inline bool region_has_copy_recovery(const struct region_state *s)
 }
 /* True if `lost` is not a client's write, but a copy that was made when its prefix's rule changed,
  * and the other regions have the same or a later write. */
-bool region_copy_is_redundant(const struct region_state *s, const struct entry *lost,
-                              const struct entry *won);
+bool region_losing_entry_is_redundant_copy(const struct region_state *s, const struct entry *lost,
+                                           const struct entry *won);
 /* True if `copy`, an entry that was replicated again after its prefix's rule changed, has an older
  * value than our entry `here`. That happens if the sending region was restored from a backup. */
-bool region_copy_is_outdated(const struct region_state *s, const struct entry *copy,
-                             const struct entry *here);
+bool region_copied_entry_is_older_than_local(const struct region_state *s, const struct entry *copy,
+                                             const struct entry *here);
 /* True if the prefix's copy was handed over, and may come from a backup all the same. The table
  * does not say whether a failure preceded the rule's change, so an earlier one counts too. */
-bool region_copy_is_doubtful(const struct region_state *s, const struct region_rule *rule);
+bool region_copy_is_doubtful(const struct region_state *s, const struct region_prefix_rule *rule);
 /* Returns the timestamp of the last rule change that this region has confirmed, or UINT64_MAX if
  * the region is not in the table. */
-uint64_t region_last_confirmed_cut(const struct region_state *s);
+uint64_t region_last_confirmed_rule_change_time(const struct region_state *s);
 /* Stops writes to shared keys if the region table has a rule change that this region has forgotten
  * through a disk rollback. Call when a new table takes effect. `confirmed` is what
- * region_last_confirmed_cut returned under the previous table. */
+ * region_last_confirmed_rule_change_time returned under the previous table. */
 void region_detect_forgotten_rule_change(struct region_state *s, uint64_t confirmed,
                                          int64_t now_ms);
 

@@ -14,7 +14,7 @@
 
 /* True if some other region's last heartbeat shows that it has applied the record `dot`. The
  * highest timestamp reported in that heartbeat is then at least the record's timestamp. */
-static bool is_reported(const struct region_sync *y, uint32_t group, struct region_dot dot)
+static bool is_reported(const struct region_sync *y, uint32_t group, struct region_record_id dot)
 {
     for (size_t i = 0; i < y->peers.n; i++) {
         const struct peer_group *g = &y->peers.items[i]->groups[group];
@@ -32,7 +32,7 @@ uint64_t region_sync_max_replicated_hlc(const struct region_sync *y)
         for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
             const struct peer *p = y->peers.items[i];
             if (p->groups[group].told && p->groups[group].heads.last_hlc > floor &&
-                region_in_group(state_table(s), name_of(&p->name), group))
+                region_is_in_replication_group(state_table(s), name_of(&p->name), group))
                 floor = p->groups[group].heads.last_hlc;
         }
     return floor;
@@ -44,8 +44,9 @@ static bool is_caught_up(const struct region_sync *y, int64_t since_ms)
     const struct region_state *s = *y->state;
     for (size_t i = 0; i < y->peers.n; i++)
         for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++)
-            if (region_self_is_in_group(s, group) &&
-                region_in_group(state_table(s), name_of(&y->peers.items[i]->name), group) &&
+            if (region_self_is_in_replication_group(s, group) &&
+                region_is_in_replication_group(state_table(s), name_of(&y->peers.items[i]->name),
+                                               group) &&
                 !sync_caught_up_with_peer(y, y->peers.items[i], group, since_ms))
                 return false;
     return true;
@@ -55,13 +56,14 @@ static bool is_caught_up(const struct region_sync *y, int64_t since_ms)
  * applied and will keep. `endings` gives the last of our own records that is kept in each group.
  * `fresh` means that every region has sent a heartbeat since we stopped writing. A heartbeat
  * accounts for its sender's own records, so those need no check. */
-static bool floor_is_complete(const struct region_sync *y, const struct ending *endings, bool fresh)
+static bool floor_is_complete(const struct region_sync *y,
+                              const struct writer_final_position *endings, bool fresh)
 {
     const struct region_state *s = *y->state;
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
         const struct region_vector *applied = &s->groups[group].applied;
-        for (size_t i = 0; region_self_is_in_group(s, group) && i < applied->n; i++) {
-            struct region_dot dot = applied->items[i];
+        for (size_t i = 0; region_self_is_in_replication_group(s, group) && i < applied->n; i++) {
+            struct region_record_id dot = applied->items[i];
             if (dot.origin == s->table->origin)
                 dot.number = endings[group].last.number;
             else if (fresh && region_find_by_writer_id(state_table(s), dot.origin) >= 0)
@@ -73,7 +75,9 @@ static bool floor_is_complete(const struct region_sync *y, const struct ending *
     return true;
 }
 
-bool restamp_is_ready(struct region_sync *y, const struct ending *endings, uint64_t *valid_hlc)
+bool clock_correction_may_switch_writer_id(struct region_sync *y,
+                                           const struct writer_final_position *endings,
+                                           uint64_t *valid_hlc)
 {
     /* The wait needs a timeout, because some missing records can arrive only through a later
      * anti-entropy run. */
@@ -126,7 +130,7 @@ static void free_write(struct tree_node *node, void *alloc)
     mem_free(alloc, w, sizeof(*w) + w->key_len);
 }
 
-void restamp_enqueue(struct region_sync *y, const struct entry *e)
+void clock_correction_enqueue_write(struct region_sync *y, const struct entry *e)
 {
     static const struct tree_type type = { compare_writes, NULL };
     struct queued_write *w = mem_alloc(y->alloc, sizeof(*w) + e->key.len);
@@ -141,7 +145,7 @@ void restamp_enqueue(struct region_sync *y, const struct entry *e)
         tree_insert(&y->restamp.queue, w, &w->node);
 }
 
-bool restamp_propose_queued(struct region_sync *y)
+bool clock_correction_propose_queued_writes(struct region_sync *y)
 {
     struct restamp *r = &y->restamp;
     bool any = r->queue.root != NULL;
@@ -160,7 +164,7 @@ bool restamp_propose_queued(struct region_sync *y)
     return any;
 }
 
-void restamp_clear_queue(struct region_sync *y)
+void clock_correction_clear_write_queue(struct region_sync *y)
 {
     tree_walk(&y->restamp.queue, free_write, y->alloc);
     y->restamp.queue.root = NULL;
@@ -180,8 +184,8 @@ static uint64_t next_timestamp(struct regions *r, uint64_t old, uint64_t propose
     return old < r->restamp_hlc ? old : r->restamp_hlc;
 }
 
-bool restamp_entry(struct region_state *s, uint32_t group, struct entry *e, uint64_t hlc,
-                   int64_t now_ms)
+bool clock_correction_set_entry_timestamp(struct region_state *s, uint32_t group, struct entry *e,
+                                          uint64_t hlc, int64_t now_ms)
 {
     struct entry rival;
     if (!s->clock_rules || !hlc) {

@@ -560,7 +560,7 @@ static bool repeat_changes(const struct region_state *s, enum record_kind kind, 
 {
     bool changed = false;
     if (kind == POLICY)
-        return policy_apply_restrictions(record, changes);
+        return policy_remove_access_revoked_by_edit(record, changes);
     for (const struct field *f = fields; f < fields_end(s); f++) {
         json_t *one = json_object_get(changes, f->name);
         struct change c = { f, record, json_object_get(one, "old"), json_object_get(one, "new") };
@@ -570,8 +570,9 @@ static bool repeat_changes(const struct region_state *s, enum record_kind kind, 
            changed;
 }
 
-struct span acl_restriction_from_write(const struct region_state *s, const struct entry *before,
-                                       const struct entry *after, struct arena *arena)
+struct span acl_describe_access_removed_by_write(const struct region_state *s,
+                                                 const struct entry *before,
+                                                 const struct entry *after, struct arena *arena)
 {
     json_t *is = read_record(s, after, arena);
     if (!is)
@@ -586,8 +587,8 @@ struct span acl_restriction_from_write(const struct region_state *s, const struc
     return restriction;
 }
 
-bool revocation_marker_has_restriction(const struct region_state *s, const struct entry *e,
-                                       struct span text)
+bool revocation_marker_holds_acl_restriction(const struct region_state *s, const struct entry *e,
+                                             struct span text)
 {
     return kind_of(s, e) != OTHER && span_starts(text, SPAN("{"));
 }
@@ -604,7 +605,7 @@ bool acl_restriction_apply(const struct region_state *s, struct entry *e, struct
     return changed;
 }
 
-static bool policy_violates(struct restriction_check *c, struct span restriction)
+static bool policy_violates(struct acl_restriction_checker *c, struct span restriction)
 {
     if (!c->policy)
         c->policy = policy_normalize(c->entry->value);
@@ -618,13 +619,13 @@ static bool policy_violates(struct restriction_check *c, struct span restriction
     return violates;
 }
 
-void acl_restriction_reset_checker(struct restriction_check *c)
+void acl_restriction_reset_checker(struct acl_restriction_checker *c)
 {
     json_decref(c->policy);
     c->policy = NULL;
 }
 
-bool acl_restriction_is_violated(const struct region_state *s, struct restriction_check *c,
+bool acl_restriction_is_violated(const struct region_state *s, struct acl_restriction_checker *c,
                                  struct span restriction)
 {
     if (c->entry->there == THERE_VALUE && kind_of(s, c->entry) == POLICY)

@@ -22,12 +22,13 @@
 bool acl_restriction_applies_to_key(const struct region_state *s, struct span key);
 /* Returns a description of how the write reduces access (a restriction), allocated in the arena.
  * Returns an empty span if it does not reduce access. */
-struct span acl_restriction_from_write(const struct region_state *s, const struct entry *before,
-                                       const struct entry *after, struct arena *arena);
+struct span acl_describe_access_removed_by_write(const struct region_state *s,
+                                                 const struct entry *before,
+                                                 const struct entry *after, struct arena *arena);
 /* True if `text`, the last part of the key of a revocation marker for `e`, holds a restriction. In
  * other markers, that part can hold a new password hash. */
-bool revocation_marker_has_restriction(const struct region_state *s, const struct entry *e,
-                                       struct span text);
+bool revocation_marker_holds_acl_restriction(const struct region_state *s, const struct entry *e,
+                                             struct span text);
 /* Applies the restriction to e's value, and returns true if that changed it. */
 bool acl_restriction_apply(const struct region_state *s, struct entry *e, struct span restriction,
                            struct arena *arena);
@@ -35,10 +36,10 @@ bool acl_restriction_apply(const struct region_state *s, struct entry *e, struct
 /* Caches a parsed policy while one entry is tested against many restrictions, which accumulate
  * while a region is unreachable. Set `entry` first. Call acl_restriction_reset_checker whenever the
  * entry changes, and when done. */
-struct restriction_check {
+struct acl_restriction_checker {
     const struct entry *entry;
     struct json_t *policy;
 };
-bool acl_restriction_is_violated(const struct region_state *s, struct restriction_check *c,
+bool acl_restriction_is_violated(const struct region_state *s, struct acl_restriction_checker *c,
                                  struct span restriction);
-void acl_restriction_reset_checker(struct restriction_check *c);
+void acl_restriction_reset_checker(struct acl_restriction_checker *c);

@@ -23,7 +23,7 @@ static struct region_state state = { .failover_rules = true };
 
 static bool violates(const struct entry *e, struct span restriction)
 {
-    struct restriction_check check = { .entry = e };
+    struct acl_restriction_checker check = { .entry = e };
     bool violated = acl_restriction_is_violated(&state, &check, restriction);
     acl_restriction_reset_checker(&check);
     return violated;
@@ -39,7 +39,7 @@ static bool merges_at(const char *key, const struct merge *m)
     arena_open(&arena, &heap);
     struct entry before = entry_of(key, m->before, &arena), after = entry_of(key, m->after, &arena);
     struct entry e = entry_of(key, m->other, &arena);
-    struct span restriction = acl_restriction_from_write(&state, &before, &after, &arena);
+    struct span restriction = acl_describe_access_removed_by_write(&state, &before, &after, &arena);
     bool violated = violates(&e, restriction);
     bool changed = acl_restriction_apply(&state, &e, restriction, &arena);
     bool good = span_equal(e.value, entry_of(key, m->wanted, &arena).value) &&
@@ -189,7 +189,7 @@ TEST(region_restriction_check_parses_a_policy_once)
     struct entry e = { .key = SPAN("confman/policy/p"),
                        .there = THERE_VALUE,
                        .value = SPAN("path \"a\" { policy = \"read\" }") };
-    struct restriction_check check = { .entry = &e };
+    struct acl_restriction_checker check = { .entry = &e };
     EXPECT(acl_restriction_is_violated(&state, &check, removal));
     e.value = SPAN("path \"b\" { policy = \"read\" }");
     EXPECT(acl_restriction_is_violated(&state, &check, removal));

@@ -59,8 +59,8 @@ static bool is_tracked(const struct region_state *s, uint8_t space, struct span 
 
 static bool marker_read(const struct non_kv_item *x, struct marker *out)
 {
-    struct take in = { .rest = span_from(span_of(x->bytes, x->key_len),
-                                         keys_prefix(KEYS_REVOCATION).len) };
+    struct decoder in = { .rest = span_from(span_of(x->bytes, x->key_len),
+                                            keys_prefix(KEYS_REVOCATION).len) };
     out->space = decoder_read_byte(&in, REGION_ROLE);
     out->key = decoder_read_bytes(&in, INT32_MAX);
     out->grant = decoder_read_u64(&in);
@@ -72,7 +72,7 @@ static bool marker_read(const struct non_kv_item *x, struct marker *out)
 static bool is_restriction(const struct region_state *s, const struct marker *m)
 {
     struct entry e = { .space = m->space, .key = m->key };
-    return s->vault_rules && revocation_marker_has_restriction(s, &e, m->replacement);
+    return s->vault_rules && revocation_marker_holds_acl_restriction(s, &e, m->replacement);
 }
 
 static void write_marker_prefix(uint8_t space, struct span key, struct buf *out)
@@ -206,7 +206,7 @@ static void note_restrictions(struct region_state *s, const struct entry *before
 {
     struct items found = { 0 };
     struct marker m;
-    struct restriction_check was = { .entry = before }, is = { .entry = after };
+    struct acl_restriction_checker was = { .entry = before }, is = { .entry = after };
     find_markers_for(s, after, &found);
     for (size_t i = 0; i < found.list.n; i++)
         if (marker_read(found.list.items[i], &m) && is_restriction(s, &m) &&
@@ -217,7 +217,7 @@ static void note_restrictions(struct region_state *s, const struct entry *before
     acl_restriction_reset_checker(&was);
     acl_restriction_reset_checker(&is);
     m = (struct marker){ after->space, after->key, __builtin_bswap64(after->hlc),
-                         acl_restriction_from_write(s, before, after, arena) };
+                         acl_describe_access_removed_by_write(s, before, after, arena) };
     if (m.replacement.len)
         add_marker(s, &m);
     m.key = mount_revocation_marker_key(s, after, arena);
@@ -227,7 +227,7 @@ static void note_restrictions(struct region_state *s, const struct entry *before
 
 /* Adds the revocation marker of a deleted parent (parent.h) before all other markers, so that it is
  * in the same record as the deletions that it covers. */
-static void add_parent_marker(struct region_state *s, struct parent p)
+static void add_parent_marker(struct region_state *s, struct revocation_parent p)
 {
     add_marker(s, &(struct marker){ REGION_KEY, p.key, p.grant, SPAN_NONE });
     struct span name = s->markers.items[s->markers.n - 1];
@@ -239,7 +239,7 @@ void revocation_on_local_write(struct region_state *s, const struct entry *befor
                                const struct entry *after)
 {
     struct arena arena;
-    struct parent mount;
+    struct revocation_parent mount;
     if (!regions_are_all_upgraded(s->table) || !is_tracked(s, after->space, after->key))
         return;
     arena_open_small(&arena, s->alloc);
@@ -251,22 +251,23 @@ void revocation_on_local_write(struct region_state *s, const struct entry *befor
         after->there == THERE_DELETED)
         add_marker(s, &(struct marker){ REGION_KEY, after->key,
                                         grant_id_for_secret_settings(before, &arena), SPAN_NONE });
-    if (s->cascade_rules && revocation_was_mount_disabled(s, after, &arena, &mount))
+    if (s->cascade_rules && revocation_did_write_disable_mount(s, after, &arena, &mount))
         add_parent_marker(s, mount);
     arena_close(&arena);
 }
 
 /* Revocation markers precede the other operations, so that a receiver has them when it resolves
  * conflicts. Markers that do not fit follow in further records. */
-void region_write_auth_record(struct region_state *s, uint64_t hlc, const struct region_op *ops,
-                              size_t n, const struct region_write_info *about)
+void region_write_auth_replication_record(struct region_state *s, uint64_t hlc,
+                                          const struct region_op *ops, size_t n,
+                                          const struct region_write_info *about)
 {
     struct region_write_info info = *about;
     VEC(struct region_op) all = { 0 };
     size_t next = 0;
     do {
         struct entry e = { .there = THERE_DELETED, .time_ms = info.time_ms, .author = info.author };
-        region_stamp_new_entry(s, AUTH_GROUP, hlc, &e);
+        region_set_entry_timestamp_and_record_id(s, AUTH_GROUP, hlc, &e);
         for (size_t bytes = 0; next < s->markers.n && all.n + n < REGION_OPS_MAX; next++) {
             e.key = s->markers.items[next];
             bytes += e.key.len;
@@ -277,7 +278,7 @@ void region_write_auth_record(struct region_state *s, uint64_t hlc, const struct
         }
         for (; n > 0; n--)
             VEC_PUSH(&all, s->alloc, *ops++);
-        region_write_record(s, AUTH_GROUP, hlc, all.items, all.n, &info);
+        region_write_replication_record(s, AUTH_GROUP, hlc, all.items, all.n, &info);
         all.n = 0;
         info.request = SPAN_NONE;
         hlc = region_next_hlc(s);
@@ -336,7 +337,7 @@ static bool applies(const struct region_state *s, const struct entry *e, const s
 static void find_parent_markers(const struct region_state *s, const struct entry *e,
                                 struct items *out)
 {
-    struct parent parents[PARENTS_MAX];
+    struct revocation_parent parents[PARENTS_MAX];
     struct arena arena;
     if (!s->cascade_rules || !s->tombstones)
         return;
@@ -407,11 +408,11 @@ static void reserve_policy_name(struct region_state *s, const struct entry *dele
     counts = kv_counts_next(counts, regions_get_key_failover_epoch(s->table, e.key));
     e.count = counts.number;
     e.version = counts.version;
-    region_stamp_new_entry(s, AUTH_GROUP, region_next_hlc(s), &e);
+    region_set_entry_timestamp_and_record_id(s, AUTH_GROUP, region_next_hlc(s), &e);
     region_entry_store(s, AUTH_GROUP, &e);
     struct region_op op = region_op_from_entry(&e);
-    region_write_record(s, AUTH_GROUP, e.hlc, &op, 1,
-                        &(struct region_write_info){ e.time_ms, e.author, SPAN_NONE });
+    region_write_replication_record(s, AUTH_GROUP, e.hlc, &op, 1,
+                                    &(struct region_write_info){ e.time_ms, e.author, SPAN_NONE });
 }
 
 /* Replaces the entry `lost` with `next`, and replicates that as a new write of this region. The
@@ -430,11 +431,11 @@ static void overwrite(struct region_state *s, const struct entry *lost, struct e
     if (next->there == THERE_DELETED && lost->space == REGION_KEY &&
         keys_find_reserved_prefix(lost->key) == KEYS_POLICY)
         reserve_policy_name(s, next, lost->value);
-    region_stamp_new_entry(s, AUTH_GROUP, region_next_hlc(s), next);
+    region_set_entry_timestamp_and_record_id(s, AUTH_GROUP, region_next_hlc(s), next);
     revocation_on_local_write(s, lost, next);
     region_entry_store(s, AUTH_GROUP, next);
     struct region_op op = region_op_from_entry(next);
-    region_write_auth_record(s, next->hlc, &op, 1, &about);
+    region_write_auth_replication_record(s, next->hlc, &op, 1, &about);
 }
 
 /* True if e is a removed secret that has no versions left, and whose settings have not changed
@@ -458,7 +459,7 @@ static bool remove_revoked(const struct region_state *s, struct entry *e,
     struct items markers = { 0 };
     struct map revoked;
     struct marker m;
-    struct restriction_check check = { .entry = e };
+    struct acl_restriction_checker check = { .entry = e };
     bool restricted = false;
     if (is_tracked(s, e->space, e->key))
         find_markers_for(s, e, &markers);
@@ -517,7 +518,7 @@ void revocation_erase_destroyed_versions(const struct region_state *s, struct en
     VEC_CLOSE(&markers.list, s->alloc);
 }
 
-bool revocations_subsume_lost_secret_write(const struct region_state *s, const struct entry *lost,
+bool revocations_cover_losing_secret_write(const struct region_state *s, const struct entry *lost,
                                            const struct entry *won)
 {
     struct entry result = *won, cause = { 0 };
@@ -532,7 +533,7 @@ bool revocations_subsume_lost_secret_write(const struct region_state *s, const s
     return kept;
 }
 
-static void enforce_on_children(struct region_state *s, struct parent p,
+static void enforce_on_children(struct region_state *s, struct revocation_parent p,
                                 const struct region_vector *before);
 
 static struct entry find_entry_in_force(const struct region_state *s, uint8_t space,
@@ -556,7 +557,7 @@ static void enforce_on_entry(struct region_state *s, uint8_t space, struct span 
     arena_open_small(&arena, s->alloc);
     bool changed = remove_revoked(s, &next, before, false, &arena, &cause);
     if (changed && s->clock_rules && is_secret(&next))
-        secret_entry_mark_updated(&next, &arena);
+        secret_entry_advance_update_time(&next, &arena);
     /* For a secret, store the conflict without the destroyed versions. */
     struct entry lost = e;
     if (is_secret(&e))
@@ -564,8 +565,8 @@ static void enforce_on_entry(struct region_state *s, uint8_t space, struct span 
     bool orphan = is_orphan(s, &e, before, &cause);
     /* If this key represents a Vault mount or AppRole and is deleted below, the keys that belong to
      * it must be deleted too. `deleted` identifies that mount or AppRole. */
-    struct parent deleted = { key, revocation_is_mount_storage_key(key) ? GRANT_CONTENTS
-                                                                        : GRANT_EXISTS };
+    struct revocation_parent deleted = { key, revocation_is_mount_storage_key(key) ? GRANT_CONTENTS
+                                                                                   : GRANT_EXISTS };
     if (orphan) {
         next.there = THERE_DELETED;
         next.value = SPAN_NONE;
@@ -583,10 +584,10 @@ static void enforce_on_entry(struct region_state *s, uint8_t space, struct span 
     arena_close(&arena);
 }
 
-static void enforce_on_children(struct region_state *s, struct parent p,
+static void enforce_on_children(struct region_state *s, struct revocation_parent p,
                                 const struct region_vector *before)
 {
-    struct children children = { 0 };
+    struct revocation_children children = { 0 };
     struct arena arena;
     if (!s->cascade_rules)
         return;
@@ -611,11 +612,11 @@ static void create_key(struct region_state *s, struct span key, const char *valu
  * if the region that tuned it was expelled and its writes were discarded. */
 static void enforce_on_built_in_mount(struct region_state *s, struct span key, struct arena *arena)
 {
-    struct entry e = mount_default_record_for_built_in(s, key, arena), next = e, cause = { 0 };
+    struct entry e = mount_get_default_auth_method_record(s, key, arena), next = e, cause = { 0 };
     if (!e.there || !remove_revoked(s, &next, NULL, false, arena, &cause))
         return;
     const struct mount *m = mount_decode(e.key, e.value, arena);
-    create_key(s, mount_accessor_key(m, arena), m->store, &cause);
+    create_key(s, mount_build_accessor_store_key(m, arena), m->store, &cause);
     overwrite(s, &e, &next, &cause);
     create_key(s, arena_format_span(arena, MOUNT_STORES "%s", m->store), m->path, &cause);
 }
@@ -623,7 +624,7 @@ static void enforce_on_built_in_mount(struct region_state *s, struct span key, s
 static void enforce_on_mount(struct region_state *s, struct span key,
                              const struct region_vector *before)
 {
-    struct children records = { 0 };
+    struct revocation_children records = { 0 };
     struct arena arena;
     arena_open_small(&arena, s->alloc);
     mount_list_keys_for_revocation(s, key, &arena, &records);
@@ -645,7 +646,7 @@ static void enforce_marker(struct region_state *s, const struct non_kv_item *x,
     if (!x || !marker_read(x, &m))
         return;
     if (m.space == REGION_KEY)
-        enforce_on_children(s, (struct parent){ m.key, m.grant }, before);
+        enforce_on_children(s, (struct revocation_parent){ m.key, m.grant }, before);
     if (s->era_rules && m.space == REGION_KEY && span_starts(m.key, SPAN(MOUNT_MARKERS)))
         enforce_on_mount(s, m.key, before);
     else if (m.key.len)
@@ -667,7 +668,7 @@ static bool is_home(const struct region_state *s)
     return regions_are_all_upgraded(s->table) && (may == REGION_WRITABLE || may == REGION_DRAINED);
 }
 
-static bool has_grant(const struct region_state *s, struct restriction_check *c,
+static bool has_grant(const struct region_state *s, struct acl_restriction_checker *c,
                       const struct marker *m)
 {
     return is_restriction(s, m)
@@ -687,7 +688,7 @@ static void note_received_grants(struct region_state *s, const struct entry *e)
     const struct region_vector *seen = region_vector_seen_by_writer(s, AUTH_GROUP, e->origin);
     struct items markers = { 0 };
     struct marker m;
-    struct restriction_check check = { .entry = e };
+    struct acl_restriction_checker check = { .entry = e };
     find_markers_for(s, e, &markers);
     for (size_t i = 0; i < markers.list.n; i++) {
         struct entry marker = region_entry_from_non_kv_item(s, markers.list.items[i]);
@@ -711,7 +712,8 @@ static void enforce_new_markers(struct region_state *s, uint64_t origin,
                                 const struct region_record *r)
 {
     struct region_vector before = { 0 };
-    if (s->cascade_rules && r->number > region_find_stream(s, AUTH_GROUP, origin)->ahead.number) {
+    if (s->cascade_rules &&
+        r->number > region_find_writer_state(s, AUTH_GROUP, origin)->ahead.number) {
         region_vector_copy(&before, s->alloc, &s->groups[AUTH_GROUP].applied);
         region_vector_set(&before, s->alloc, origin, r->number - 1);
     }
@@ -761,7 +763,7 @@ bool revocation_needs_rereplication(const struct region_state *s, struct span ma
     if (!s->cascade_rules || !x || !marker_read(x, &m) ||
         (m.grant != GRANT_CONTENTS && !is_restriction(s, &m)))
         return true;
-    const struct region_ended *end =
+    const struct region_retired_writer *end =
         region_find_retired_writer_id(state_table(s), AUTH_GROUP, e.origin);
     return !end || e.number > end->last;
 }
@@ -780,19 +782,22 @@ static void reissue_markers(struct region_state *s, const struct items *markers)
         if (s->failover_rules && i + 1 < markers->list.n && x[1]->stamp.dot == x[0]->stamp.dot &&
             revocation_needs_rereplication(s, span_of(x[1]->bytes, x[1]->key_len)))
             continue;
-        region_write_auth_record(s, region_next_hlc(s), NULL, 0,
-                                 &(struct region_write_info){ e.time_ms, e.author, SPAN_NONE });
+        region_write_auth_replication_record(
+            s, region_next_hlc(s), NULL, 0,
+            &(struct region_write_info){ e.time_ms, e.author, SPAN_NONE });
     }
 }
 
-void revocation_enforce_all(struct region_state *s, const struct region_vector *before)
+void revocation_remove_all_revoked_grants(struct region_state *s,
+                                          const struct region_vector *before)
 {
     struct items markers = { 0 };
-    if (!region_self_is_in_group(s, AUTH_GROUP) || region_is_replication_paused(s, AUTH_GROUP))
+    if (!region_self_is_in_replication_group(s, AUTH_GROUP) ||
+        region_is_replication_paused(s, AUTH_GROUP))
         return;
     non_kv_items_visit(s, REGION_KEY, keys_prefix(KEYS_REVOCATION), collect_item, &markers);
     reissue_markers(s, &markers);
-    denylist_rereplicate(s);
+    denylist_replicate_entries_again(s);
     for (size_t i = 0; is_home(s) && i < markers.list.n; i++)
         enforce_marker(s, markers.list.items[i], before);
     VEC_CLOSE(&markers.list, s->alloc);

@@ -14,7 +14,7 @@ static void save_hash_run(size_t row, const struct hash_run *run, struct buf *ou
         buf_u64(out, run->hashes.items[i]);
 }
 
-struct region_pin *region_state_save(struct region_state *s, struct buf *out)
+struct region_snapshot *region_state_save(struct region_state *s, struct buf *out)
 {
     regions_save(s->table, out);
     buf_u64(out, s->last_hlc);
@@ -56,7 +56,7 @@ struct region_pin *region_state_save(struct region_state *s, struct buf *out)
     return region_snapshot_open(s, 0);
 }
 
-bool region_save_entries(struct region_pin *p, size_t budget_bytes, struct buf *out)
+bool region_save_entries(struct region_snapshot *p, size_t budget_bytes, struct buf *out)
 {
     for (size_t start = out->len; out->len - start < budget_bytes;) {
         const struct non_kv_item *x = region_snapshot_next_non_kv_item(p);
@@ -73,14 +73,14 @@ bool region_save_entries(struct region_pin *p, size_t budget_bytes, struct buf *
 
 /* ---- loading ---- */
 
-static void load_vector(struct region_state *s, struct take *in, struct region_vector *out)
+static void load_vector(struct region_state *s, struct decoder *in, struct region_vector *out)
 {
     struct region_vector v;
-    region_vector_read(in, &v);
+    region_vector_read_from_decoder(in, &v);
     region_vector_copy(out, s->alloc, &v);
 }
 
-static void load_row(struct region_state *s, struct take *in)
+static void load_row(struct region_state *s, struct decoder *in)
 {
     struct row row = { .group = decoder_read_byte(in, REGION_GROUPS_MAX) };
     row.fate = decoder_read_byte(in, FATE_REISSUE);
@@ -90,13 +90,13 @@ static void load_row(struct region_state *s, struct take *in)
     row.ahead.number = decoder_read_varint(in);
     row.ahead.chain = decoder_read_u64(in);
     load_vector(s, in, &row.seen);
-    in->bad = in->bad || !row.group || region_find_stream(s, row.group, row.origin);
+    in->bad = in->bad || !row.group || region_find_writer_state(s, row.group, row.origin);
     if (!row.fate)
         VEC_PUSH(&s->groups[row.group].rows, s->alloc, (uint32_t)s->rows.n);
     VEC_PUSH(&s->rows, s->alloc, row);
 }
 
-static void load_hash_run(struct region_state *s, struct take *in)
+static void load_hash_run(struct region_state *s, struct decoder *in)
 {
     uint64_t index = decoder_read_varint(in);
     in->bad = in->bad || index >= s->rows.n || s->rows.items[index].newest.hashes.n;
@@ -105,7 +105,7 @@ static void load_hash_run(struct region_state *s, struct take *in)
     struct row *row = &s->rows.items[index];
     struct hash_run *run = row->oldest.hashes.n ? &row->newest : &row->oldest;
     run->first = decoder_read_varint(in);
-    for (size_t n = decoder_read_count(in, HASH_RUN_MAX, sizeof(uint64_t)); n > 0; n--)
+    for (size_t n = decoder_read_item_count(in, HASH_RUN_MAX, sizeof(uint64_t)); n > 0; n--)
         VEC_PUSH(&run->hashes, s->alloc, decoder_read_u64(in));
 }
 
@@ -114,12 +114,12 @@ enum err region_state_load(struct region_state *s, struct span *bytes)
     enum err err = regions_load(s->table, bytes);
     if (err)
         return err;
-    struct take in = { *bytes, &s->out, false };
+    struct decoder in = { *bytes, &s->out, false };
     s->last_hlc = decoder_read_u64(&in);
     s->cluster = decoder_read_u64(&in);
     s->clock_ms = (int64_t)decoder_read_u64(&in);
     s->jumps = decoder_read_varint(&in);
-    for (size_t n = decoder_read_count(&in, ROWS_MAX, 1); n > 0 && !in.bad; n--)
+    for (size_t n = decoder_read_item_count(&in, ROWS_MAX, 1); n > 0 && !in.bad; n--)
         load_row(s, &in);
     for (struct group *g = s->groups + 1; g <= s->groups + REGION_GROUPS_MAX; g++) {
         load_vector(s, &in, &g->applied);
@@ -131,7 +131,7 @@ enum err region_state_load(struct region_state *s, struct span *bytes)
         g->entries = decoder_read_varint(&in);
         buf_span(&g->heads, decoder_read_bytes(&in, INT32_MAX));
     }
-    for (size_t n = decoder_read_count(&in, REGION_REQUESTS_MAX, REGION_REQUEST_BYTES); n > 0;
+    for (size_t n = decoder_read_item_count(&in, REGION_REQUESTS_MAX, REGION_REQUEST_BYTES); n > 0;
          n--) {
         struct span id = decoder_read_bytes(&in, REGION_REQUEST_BYTES);
         int64_t revision = (int64_t)decoder_read_varint(&in);
@@ -146,7 +146,7 @@ enum err region_state_load(struct region_state *s, struct span *bytes)
 
 enum err region_load_entries(struct region_state *s, struct span *bytes)
 {
-    struct take in = { .rest = *bytes };
+    struct decoder in = { .rest = *bytes };
     while (in.rest.len) {
         struct entry e;
         uint64_t row = decoder_read_varint(&in);
@@ -157,10 +157,10 @@ enum err region_load_entries(struct region_state *s, struct span *bytes)
             (e.space == REGION_KEY && e.there != THERE_DELETED) ||
             non_kv_item_find(s, e.space, e.key))
             return ERR_CORRUPT;
-        const struct region_rule *rule = region_entry_find_prefix_rule(s, &e);
+        const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, &e);
         non_kv_item_add(s, rule && rule->since ? rule->group : s->rows.items[row].group, &e,
                         (struct kv_stamp){ e.hlc, e.number << ROW_BITS | row });
-        non_kv_item_recount_after_load(s, non_kv_item_find(s, e.space, e.key));
+        non_kv_item_count_if_retained_tombstone(s, non_kv_item_find(s, e.space, e.key));
     }
     *bytes = in.rest;
     return ERR_OK;

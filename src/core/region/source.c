@@ -8,14 +8,14 @@ enum {
     PAST_BYTES_MAX = 16 << 20,
 };
 
-struct region_source {
+struct anti_entropy_server {
     struct region_sync *sync;
     struct region_name region;
     uint64_t id, serial; /* identify the current request */
     uint8_t kind;        /* kind of the pending reply, or 0 */
     struct buf body;
 
-    struct region_pin *pin; /* NULL if no comparison is open */
+    struct region_snapshot *pin; /* NULL if no comparison is open */
     struct arena arena;
     struct region_vector theirs;
     bool repair;
@@ -27,16 +27,16 @@ struct region_source {
     const struct kv_version **past;
 };
 
-struct region_source *anti_entropy_server_open(struct region_sync *y, struct span region)
+struct anti_entropy_server *anti_entropy_server_open(struct region_sync *y, struct span region)
 {
-    struct region_source *x = mem_zero(y->alloc, sizeof(*x));
+    struct anti_entropy_server *x = mem_zero(y->alloc, sizeof(*x));
     x->sync = y;
     region_name_set(&x->region, region);
     buf_open(&x->body, y->alloc);
     return x;
 }
 
-static void unpin(struct region_source *x)
+static void unpin(struct anti_entropy_server *x)
 {
     if (!x->pin)
         return;
@@ -49,7 +49,7 @@ static void unpin(struct region_source *x)
     x->lacks_at = 0;
 }
 
-void anti_entropy_server_close(struct region_source *x)
+void anti_entropy_server_close(struct anti_entropy_server *x)
 {
     if (!x)
         return;
@@ -61,18 +61,18 @@ void anti_entropy_server_close(struct region_source *x)
 /* ---- requests: each handler returns false to refuse ---- */
 
 /* Only regions of the group may read its data (data residency). */
-static bool peer_may_read(const struct region_source *x, uint32_t group)
+static bool peer_may_read(const struct anti_entropy_server *x, uint32_t group)
 {
     const struct region_state *s = *x->sync->state;
-    return region_self_is_in_group(s, group) &&
-           region_in_group(state_table(s), name_of(&x->region), group);
+    return region_self_is_in_replication_group(s, group) &&
+           region_is_in_replication_group(state_table(s), name_of(&x->region), group);
 }
 
-static bool handle_chain(struct region_source *x, struct take *in)
+static bool handle_chain(struct anti_entropy_server *x, struct decoder *in)
 {
     uint32_t group = decoder_read_byte(in, REGION_GROUPS_MAX);
     uint64_t origin = decoder_read_u64(in), number = decoder_read_varint(in), chain;
-    if (!decoder_is_complete(in) || !peer_may_read(x, group))
+    if (!decoder_consumed_all_input(in) || !peer_may_read(x, group))
         return false;
     sync_lookup_history_hash(x->sync, group, origin, number, &chain);
     buf_u64(&x->body, chain);
@@ -86,11 +86,11 @@ static bool handle_chain(struct region_source *x, struct take *in)
  *
  * The region that makes the copy (`founder`) is served anyway, because it must catch up before it
  * can copy. */
-static bool would_serve_partial_copy(const struct region_source *x, uint32_t group)
+static bool would_serve_partial_copy(const struct anti_entropy_server *x, uint32_t group)
 {
     const struct region_state *s = *x->sync->state;
     const struct region_table *t = state_table(s);
-    for (const struct region_rule *rule = t->rules; rule < t->rules + t->n_rules; rule++)
+    for (const struct region_prefix_rule *rule = t->rules; rule < t->rules + t->n_rules; rule++)
         if (rule->group == group && rule->previous_group == group &&
             !span_equal(rule->founder, name_of(&x->region)) &&
             !region_is_initial_sync_done(s->table, rule))
@@ -98,11 +98,11 @@ static bool would_serve_partial_copy(const struct region_source *x, uint32_t gro
     return false;
 }
 
-static bool handle_open(struct region_source *x, struct take *in)
+static bool handle_open(struct anti_entropy_server *x, struct decoder *in)
 {
     struct region_state *s = *x->sync->state;
     uint32_t group = decoder_read_byte(in, REGION_GROUPS_MAX);
-    struct heads theirs;
+    struct replication_positions theirs;
     x->repair = decoder_read_byte(in, 1);
     bool trusted = decoder_read_byte(in, 1);
     if (in->bad || !peer_may_read(x, group) ||
@@ -122,14 +122,14 @@ static bool handle_open(struct region_source *x, struct take *in)
     if (fork) {
         x->kind = MESSAGE_FORKED;
         buf_u64(&x->body, fork);
-        buf_u64(&x->body, region_last_chain_hash(s, group, fork));
+        buf_u64(&x->body, region_get_hash_of_applied_records(s, group, fork));
     } else {
         replication_positions_encode(s, group, true, &x->body);
     }
     return true;
 }
 
-static bool handle_digests(struct region_source *x, struct take *in)
+static bool handle_digests(struct anti_entropy_server *x, struct decoder *in)
 {
     if (x->digests && (x->bits || x->serial > 3))
         return false;
@@ -143,14 +143,14 @@ static bool handle_digests(struct region_source *x, struct take *in)
     return true;
 }
 
-static bool handle_hashes(struct region_source *x, struct take *in)
+static bool handle_hashes(struct anti_entropy_server *x, struct decoder *in)
 {
     while (in->rest.len >= sizeof(uint64_t) && x->hashes.n < HASHES_MAX)
         map_set(&x->hashes, decoder_read_u64(in), x);
-    return decoder_is_complete(in);
+    return decoder_consumed_all_input(in);
 }
 
-static bool handle_lacks(struct region_source *x)
+static bool handle_lacks(struct anti_entropy_server *x)
 {
     for (; x->lacks_at < x->hashes.cap && x->body.len < x->sync->set.answer_bytes; x->lacks_at++)
         if (x->hashes.slots[x->lacks_at].value)
@@ -161,7 +161,7 @@ static bool handle_lacks(struct region_source *x)
 
 /* Proposes a log command that requests a repair, after the peer has found wrong entries in this
  * region. Only the leader can run the repair. */
-static void ask_leader_for_repair(struct region_source *x)
+static void ask_leader_for_repair(struct anti_entropy_server *x)
 {
     sync_propose(x->sync, (struct region_command){ .kind = REGION_DO_REPAIR,
                                                    .flag = true,
@@ -169,7 +169,7 @@ static void ask_leader_for_repair(struct region_source *x)
                                                    .bytes = name_of(&x->region) });
 }
 
-static bool handle_request(struct region_source *x, struct take *in)
+static bool handle_request(struct anti_entropy_server *x, struct decoder *in)
 {
     switch (x->kind) {
     case MESSAGE_CHAIN:
@@ -193,16 +193,17 @@ static bool handle_request(struct region_source *x, struct take *in)
     }
 }
 
-static void refuse(struct region_source *x)
+static void refuse(struct anti_entropy_server *x)
 {
     unpin(x);
     buf_reset(&x->body);
     x->kind = x->kind && x->kind != MESSAGE_CLOSE ? MESSAGE_REFUSED : 0;
 }
 
-void anti_entropy_server_on_request(struct region_source *x, struct span question, int64_t now_ms)
+void anti_entropy_server_on_request(struct anti_entropy_server *x, struct span question,
+                                    int64_t now_ms)
 {
-    struct take in = { .rest = question };
+    struct decoder in = { .rest = question };
     uint8_t kind = decoder_read_byte(&in, UINT8_MAX);
     uint64_t id = decoder_read_u64(&in), serial = decoder_read_varint(&in);
     if (id != x->id || serial != x->serial + 1 || kind == MESSAGE_OPEN || x->kind)
@@ -220,7 +221,7 @@ void anti_entropy_server_on_request(struct region_source *x, struct span questio
 
 static bool visit_digest(void *context, const struct entry *e)
 {
-    struct region_source *x = context;
+    struct anti_entropy_server *x = context;
     if (comparison_uses_hash_for(e)) {
         uint64_t hash = anti_entropy_hash_entry(x->id, e);
         x->digests[comparison_bucket_index(hash, x->bits)] ^= hash;
@@ -231,7 +232,7 @@ static bool visit_digest(void *context, const struct entry *e)
 /* Sends a key's older versions first, so that rollback still works after the home region moves.
  * Deletions and versions from before the prefix was shared have no replication timestamp; they get
  * one just below the next version's. */
-static void send_older_versions(struct region_source *x, const struct entry *newest)
+static void send_older_versions(struct anti_entropy_server *x, const struct entry *newest)
 {
     const struct region_state *s = x->pin->state;
     VEC(struct entry) past = { 0 };
@@ -268,7 +269,7 @@ static void send_older_versions(struct region_source *x, const struct entry *new
 /* True if the stored conflict `e` should be sent to the peer, because the peer lacks the winning or
  * the losing write. A peer that has both has detected the conflict itself, and may already have
  * resolved it. */
-static bool conflict_missing(struct region_source *x, const struct entry *e)
+static bool conflict_missing(struct anti_entropy_server *x, const struct entry *e)
 {
     struct region_conflict c;
     struct arena arena;
@@ -281,7 +282,7 @@ static bool conflict_missing(struct region_source *x, const struct entry *e)
     return missing;
 }
 
-static bool peer_lacks_entry(struct region_source *x, const struct entry *e)
+static bool peer_lacks_entry(struct anti_entropy_server *x, const struct entry *e)
 {
     /* A conflict record holds its key twice, encoded, so it can be too large for the other region's
      * log. Such a conflict is not sent. */
@@ -295,7 +296,7 @@ static bool peer_lacks_entry(struct region_source *x, const struct entry *e)
 
 static bool visit_entry(void *context, const struct entry *e)
 {
-    struct region_source *x = context;
+    struct anti_entropy_server *x = context;
     /* Our entry comes from a write that was discarded after a fork, so we have no valid value for
      * this key. Send the key without a value, which tells the peer to keep its own entry. */
     if (e->fate && !entry_is_conflict(e)) {
@@ -310,7 +311,7 @@ static bool visit_entry(void *context, const struct entry *e)
     return x->body.len < x->sync->set.answer_bytes;
 }
 
-bool anti_entropy_server_step(struct region_source *x, int64_t now_ms, struct buf *answer)
+bool anti_entropy_server_step(struct anti_entropy_server *x, int64_t now_ms, struct buf *answer)
 {
     if (x->pin && (!region_snapshot_is_valid(x->pin) || now_ms - x->opened_ms > REGION_PIN_MS ||
                    now_ms - x->asked_ms > IDLE_MS))

@@ -54,7 +54,7 @@ void region_state_close(struct region_state *s)
     mem_free(s->alloc, s, sizeof(*s));
 }
 
-void region_reset_command_output(struct region_state *s)
+void region_free_last_command_output(struct region_state *s)
 {
     enum { SCRATCH_KEEP = 64 << 10 };
     if (s->began || s->written.n || s->logged_out.n) {
@@ -79,7 +79,7 @@ void region_enable_cascading_revocation(struct region_state *s, bool enabled)
     s->cascade_rules = enabled;
 }
 
-void region_enable_vault_merging(struct region_state *s, bool enabled)
+void region_enable_vault_conflict_handling(struct region_state *s, bool enabled)
 {
     s->vault_rules = enabled;
 }
@@ -133,7 +133,7 @@ void region_begin_txn(struct region_state *s, int64_t time_ms, struct span autho
 
 /* ---- streams and version vectors ---- */
 
-struct row *region_find_stream(const struct region_state *s, uint32_t group, uint64_t origin)
+struct row *region_find_writer_state(const struct region_state *s, uint32_t group, uint64_t origin)
 {
     if (!s || group > REGION_GROUPS_MAX)
         return NULL;
@@ -144,9 +144,9 @@ struct row *region_find_stream(const struct region_state *s, uint32_t group, uin
     return NULL;
 }
 
-uint32_t region_add_stream(struct region_state *s, uint32_t group, uint64_t origin)
+uint32_t region_find_or_add_writer_state(struct region_state *s, uint32_t group, uint64_t origin)
 {
-    const struct row *row = region_find_stream(s, group, origin);
+    const struct row *row = region_find_writer_state(s, group, origin);
     if (row)
         return (uint32_t)(row - s->rows.items);
     /* The rows cannot run out: the region table limits the number of writer ids, and
@@ -204,30 +204,32 @@ void region_drop_local_record_hashes(struct region_state *s, struct row *row, ui
     }
 }
 
-bool region_self_is_in_group(const struct region_state *s, uint32_t group)
+bool region_self_is_in_replication_group(const struct region_state *s, uint32_t group)
 {
-    return s && region_in_group(state_table(s), regions_local_name(s->table), group);
+    return s && region_is_in_replication_group(state_table(s), regions_local_name(s->table), group);
 }
 
-bool region_has_applied_vector(const struct region_state *s, uint32_t group,
-                               const struct region_vector *v)
+bool region_has_applied_version_vector(const struct region_state *s, uint32_t group,
+                                       const struct region_vector *v)
 {
     for (size_t i = 0; i < v->n; i++)
         if (region_vector_get(&s->groups[group].applied, v->items[i].origin) <
-            region_dependency_record_number(s, group, v->items[i]))
+            region_required_record_for_dependency(s, group, v->items[i]))
             return false;
     return true;
 }
 
 bool region_is_replication_paused(const struct region_state *s, uint32_t group)
 {
-    return s->groups[group].comparison || s->table->renewing || regions_is_joining(s->table, group);
+    return s->groups[group].comparison || s->table->renewing ||
+           regions_local_region_is_joining_group(s->table, group);
 }
 
 bool region_can_apply_records(const struct region_state *s, uint32_t group)
 {
     if (s->clock_rules && s->table->renewing == REGION_END_RESTAMPED && !s->table->reissuing)
-        return !s->groups[group].comparison && !regions_is_joining(s->table, group);
+        return !s->groups[group].comparison &&
+               !regions_local_region_is_joining_group(s->table, group);
     return !region_is_replication_paused(s, group);
 }
 
@@ -236,11 +238,11 @@ void region_advance_stable_vector(struct region_state *s, uint32_t group,
 {
     struct group *g = &s->groups[group];
     for (size_t i = 0; i < v->n; i++) {
-        struct region_dot dot = v->items[i];
+        struct region_record_id dot = v->items[i];
         if (dot.number <= region_vector_get(&g->stable, dot.origin))
             continue;
         region_vector_set(&g->stable, s->alloc, dot.origin, dot.number);
-        struct row *row = region_find_stream(s, group, dot.origin);
+        struct row *row = region_find_writer_state(s, group, dot.origin);
         if (row)
             region_drop_local_record_hashes(s, row, dot.number);
     }
@@ -266,7 +268,7 @@ void region_vector_copy(struct region_vector *to, struct alloc *alloc,
         region_vector_set(to, alloc, from->items[i].origin, from->items[i].number);
 }
 
-void region_vector_read(struct take *in, struct region_vector *out)
+void region_vector_read_from_decoder(struct decoder *in, struct region_vector *out)
 {
     in->bad = in->bad || !region_vector_decode(&in->rest, in->arena, out);
     if (in->bad)
@@ -311,7 +313,7 @@ static const struct request_memo *find_request(const struct region_state *s, con
     return m && !memcmp(m->id, id, REGION_REQUEST_BYTES) ? m : NULL;
 }
 
-int64_t region_find_request_revision(const struct region_state *s, const uint8_t *id)
+int64_t region_find_revision_by_request_id(const struct region_state *s, const uint8_t *id)
 {
     const struct request_memo *m = find_request(s, id);
     return m ? m->revision : 0;
@@ -395,7 +397,8 @@ struct region_vector region_visible_version_vector(const struct region_state *s,
         if (row->ahead.number > region_vector_get(&v, row->origin))
             region_vector_set(&v, s->alloc, row->origin, row->ahead.number);
     }
-    struct region_vector out = { .items = ARENA_ARRAY(arena, struct region_dot, v.n), .n = v.n };
+    struct region_vector out = { .items = ARENA_ARRAY(arena, struct region_record_id, v.n),
+                                 .n = v.n };
     memcpy(out.items, v.items, v.n * sizeof(*v.items));
     region_vector_close(&v, s->alloc);
     return out;
@@ -409,36 +412,39 @@ const struct region_vector *region_stable_version_vector(const struct region_sta
 
 bool region_key_awaits_initial_sync(const struct region_state *s, struct span key)
 {
-    const struct region_rule *rule = s ? region_find_prefix_rule_for_key(s->table, key) : NULL;
-    if (!rule || !region_self_is_in_group(s, rule->group))
+    const struct region_prefix_rule *rule =
+        s ? region_find_prefix_rule_for_key(s->table, key) : NULL;
+    if (!rule || !region_self_is_in_replication_group(s, rule->group))
         return false;
     /* Catching up counts as the initial sync only if this region has applied no records of the
      * group. A region that catches up after an outage or a restore already has the keys, although
      * they may be outdated. */
-    if (regions_is_joining(s->table, rule->group) && !s->groups[rule->group].applied.n)
+    if (regions_local_region_is_joining_group(s->table, rule->group) &&
+        !s->groups[rule->group].applied.n)
         return true;
-    return rule->previous_group && !region_self_is_in_group(s, rule->previous_group) &&
+    return rule->previous_group && !region_self_is_in_replication_group(s, rule->previous_group) &&
            !span_equal(rule->founder, regions_local_name(s->table)) &&
            !region_is_initial_sync_done(s->table, rule);
 }
 
-enum err region_check_configs_complete(const struct region_state *s)
+enum err region_require_complete_config_replica(const struct region_state *s)
 {
-    if (s && regions_removal_reason(s->table))
+    if (s && regions_local_region_removal_reason(s->table))
         return ERR_REGION_ABSENT;
     return region_key_awaits_initial_sync(s, REGION_OWN_RULE) ? ERR_REGION_JOINING : ERR_OK;
 }
 
-uint64_t region_last_chain_hash(const struct region_state *s, uint32_t group, uint64_t origin)
+uint64_t region_get_hash_of_applied_records(const struct region_state *s, uint32_t group,
+                                            uint64_t origin)
 {
-    const struct row *row = region_find_stream(s, group, origin);
+    const struct row *row = region_find_writer_state(s, group, origin);
     return row ? row->chain : 0;
 }
 
 const struct region_vector *region_vector_seen_by_writer(const struct region_state *s,
                                                          uint32_t group, uint64_t origin)
 {
-    const struct row *row = region_find_stream(s, group, origin);
+    const struct row *row = region_find_writer_state(s, group, origin);
     return row ? &row->seen : &empty;
 }
 
@@ -457,23 +463,24 @@ size_t region_count_tombstones(const struct region_state *s)
     return s ? s->tombstones - s->held : 0;
 }
 
-uint64_t region_vector_reset_count(const struct region_state *s)
+uint64_t region_get_version_vector_reset_count(const struct region_state *s)
 {
     return s ? s->jumps : 0;
 }
 
-struct region_counts region_get_stats(const struct region_state *s)
+struct region_stats region_get_stats(const struct region_state *s)
 {
-    return s ? s->counts : (struct region_counts){ 0 };
+    return s ? s->counts : (struct region_stats){ 0 };
 }
 
-const struct region_written *region_get_applied_records(const struct region_state *s, size_t *n)
+const struct region_applied_record *region_get_applied_records(const struct region_state *s,
+                                                               size_t *n)
 {
     *n = s ? s->written.n : 0;
     return s ? s->written.items : NULL;
 }
 
-struct span region_get_just_deleted_user(const struct region_state *s)
+struct span region_get_user_deleted_by_anti_entropy(const struct region_state *s)
 {
     return s ? s->deleted_user : SPAN_NONE;
 }
@@ -491,10 +498,10 @@ bool region_is_catching_up(const struct region_state *s, uint32_t group)
             region_data_is_ahead_of_version_vector(s, group));
 }
 
-uint64_t region_dependency_record_number(const struct region_state *s, uint32_t group,
-                                         struct region_dot dep)
+uint64_t region_required_record_for_dependency(const struct region_state *s, uint32_t group,
+                                               struct region_record_id dep)
 {
-    const struct region_ended *e =
+    const struct region_retired_writer *e =
         s ? region_find_retired_writer_id(state_table(s), group, dep.origin) : NULL;
     return e && e->last < dep.number ? e->last : dep.number;
 }
@@ -504,7 +511,7 @@ uint64_t region_count_lost_records(const struct region_state *s, uint32_t group,
 {
     uint64_t lost = 0;
     for (size_t i = 0; i < v->n; i++)
-        lost += v->items[i].number - region_dependency_record_number(s, group, v->items[i]);
+        lost += v->items[i].number - region_required_record_for_dependency(s, group, v->items[i]);
     return lost;
 }
 

@@ -13,7 +13,7 @@ struct region_state *region_state_open(struct alloc *alloc, struct kv *kv, struc
                                        struct regions **table);
 void region_state_close(struct region_state *s); /* also closes its table; s may be NULL */
 /* Releases the output of the previous command. */
-void region_reset_command_output(struct region_state *s);
+void region_free_last_command_output(struct region_state *s);
 
 /* Enables the behavior added in cluster version MACHINE_LEVEL_RECOVERY. Call before each
  * region_execute_command.
@@ -42,7 +42,7 @@ void region_enable_cascading_revocation(struct region_state *s, bool enabled);
  *
  * Reducing a Vault role's access counts as a revocation (restriction.h). The last text of a revoked
  * Vault policy is kept. No conflicts are stored for the mount table's bookkeeping keys. */
-void region_enable_vault_merging(struct region_state *s, bool enabled);
+void region_enable_vault_conflict_handling(struct region_state *s, bool enabled);
 /* Enables the behavior added in cluster version MACHINE_LEVEL_REWINDS. Call before each command
  * that may write shared keys.
  *
@@ -81,15 +81,16 @@ void region_enable_restore_rules(struct region_state *s, bool enabled);
 
 /* Returns the user whose deletion the last command received through anti-entropy, or an empty span.
  * If the user has been recreated, this is the only sign of the deletion. */
-struct span region_get_just_deleted_user(const struct region_state *s);
+struct span region_get_user_deleted_by_anti_entropy(const struct region_state *s);
 
-struct region_done {
+struct region_command_result {
     enum err err;    /* on error, nothing has changed */
     uint8_t outcome; /* enum region_outcome, if the command was a record */
     bool began;      /* a store transaction is open, and the caller must end it */
 };
-struct region_done region_execute_command(struct region_state *s, const struct region_command *c,
-                                          int64_t now_ms, struct arena *arena);
+struct region_command_result region_execute_command(struct region_state *s,
+                                                    const struct region_command *c, int64_t now_ms,
+                                                    struct arena *arena);
 struct region_change;
 /* Validates a REGION_CHANGE_RULE or REGION_CHANGE_UNSHARE without applying it, and returns its
  * error. */
@@ -106,10 +107,12 @@ void region_check_op_allowed(const struct region_state *s, const struct kv_op *o
 /* Replaces operations on CRDT keys with puts of the merged values, in the transaction branches that
  * will run, and adds the size of the changes to v->ops and v->bytes. Returns an error if an
  * operation is invalid. */
-enum err region_resolve_crdt_put(struct region_state *s, struct kv_put *put,
-                                 struct region_verdict *v, struct arena *arena) MUST_CHECK;
-enum err region_resolve_crdt_txn(struct region_state *s, struct kv_txn *txn,
-                                 struct region_verdict *v, struct arena *arena) MUST_CHECK;
+enum err region_rewrite_crdt_put_as_merged_value(struct region_state *s, struct kv_put *put,
+                                                 struct region_verdict *v,
+                                                 struct arena *arena) MUST_CHECK;
+enum err region_rewrite_txn_crdt_ops_as_puts(struct region_state *s, struct kv_txn *txn,
+                                             struct region_verdict *v,
+                                             struct arena *arena) MUST_CHECK;
 
 struct region_write_info {
     int64_t time_ms;
@@ -129,10 +132,10 @@ void region_replicate_auth_change(struct region_state *s, enum region_space spac
 
 /* Appends the replication state except tombstones, users and roles. Returns a pinned snapshot, from
  * which region_save_entries writes the omitted items in steps. */
-struct region_pin *region_state_save(struct region_state *s, struct buf *out);
+struct region_snapshot *region_state_save(struct region_state *s, struct buf *out);
 /* Returns true if entries remain. */
-bool region_save_entries(struct region_pin *p, size_t budget_bytes, struct buf *out);
-void region_snapshot_close(struct region_pin *p); /* p may be NULL */
+bool region_save_entries(struct region_snapshot *p, size_t budget_bytes, struct buf *out);
+void region_snapshot_close(struct region_snapshot *p); /* p may be NULL */
 /* `s` must be newly opened. */
 enum err region_state_load(struct region_state *s, struct span *in) MUST_CHECK;
 enum err region_load_entries(struct region_state *s, struct span *in) MUST_CHECK;

@@ -56,8 +56,9 @@ struct row {
      * the surviving history. They become conflicts (FATE_REVIEW) instead of being replicated
      * again. */
     struct region_vector seen;
-    struct tail ahead; /* the furthest record whose writes were copied here by anti-entropy */
-    uint64_t cut;      /* records after this number were discarded, if `fate` is nonzero */
+    struct history_position
+        ahead;    /* the furthest record whose writes were copied here by anti-entropy */
+    uint64_t cut; /* records after this number were discarded, if `fate` is nonzero */
     /* Number of this writer's newest record whose tombstones we have dropped. Valid only if the row
      * is not discarded (`fate` is 0). */
     uint64_t forgotten;
@@ -125,10 +126,10 @@ struct region_state {
 
     /* The following fields are local to this member, and not replicated. */
     uint64_t tick;
-    VEC(struct region_pin *) pins;
+    VEC(struct region_snapshot *) pins;
     VEC(struct non_kv_item *) ended; /* removed entries that an open snapshot may still visit */
     size_t held; /* the tombstones that are kept only because a region was removed */
-    struct region_counts counts;
+    struct region_stats counts;
     /* the regions that asked for a repair, as a bit mask of table indexes */
     uint32_t repairs_asked;
     /* The store's revision before the unfinished anti-entropy comparisons began; 0 if unknown. */
@@ -138,7 +139,7 @@ struct region_state {
     bool recovery_rules;   /* see region_enable_recovery_features */
     bool revocation_rules; /* see region_enable_revocation_features */
     bool cascade_rules;    /* see region_enable_cascading_revocation */
-    bool vault_rules;      /* see region_enable_vault_merging */
+    bool vault_rules;      /* see region_enable_vault_conflict_handling */
     bool rewind_rules;     /* see region_enable_disk_rollback_handling */
     bool failover_rules;   /* see region_enable_failover_features */
     bool era_rules;        /* see region_enable_durable_failover_epochs */
@@ -148,9 +149,9 @@ struct region_state {
     int64_t command_ms;    /* the time of the region command that is running, or 0 */
     struct arena out;
     struct buf scratch;
-    VEC(struct region_written) written;
+    VEC(struct region_applied_record) written;
     VEC(struct span) logged_out;
-    struct span deleted_user; /* see region_get_just_deleted_user */
+    struct span deleted_user; /* see region_get_user_deleted_by_anti_entropy */
     VEC(struct span) markers; /* the revocation markers for the next record */
     uint32_t writing;         /* the group being written to */
     struct kv_stamp stamp;
@@ -162,9 +163,9 @@ struct region_state {
 /* ---- state.c ---- */
 
 /* Returns the replication state of the writer `origin` in the group, or NULL. */
-struct row *region_find_stream(const struct region_state *s, uint32_t group, uint64_t origin);
+struct row *region_find_writer_state(const struct region_state *s, uint32_t group, uint64_t origin);
 /* Returns the index of the writer's replication state in s->rows, adding a row if needed. */
-uint32_t region_add_stream(struct region_state *s, uint32_t group, uint64_t origin);
+uint32_t region_find_or_add_writer_state(struct region_state *s, uint32_t group, uint64_t origin);
 /* Saves the current cumulative hash (row->chain) as the hash for this region's record `number`, so
  * that it can later be compared with other regions' copies. */
 void region_save_local_record_hash(struct region_state *s, struct row *row, uint64_t number);
@@ -173,11 +174,11 @@ uint64_t region_find_local_record_hash(const struct row *row, uint64_t number);
 /* Drops the kept hashes of the records up to `last`. */
 void region_drop_local_record_hashes(struct region_state *s, struct row *row, uint64_t last);
 /* True if this region is a member of the replication group. */
-bool region_self_is_in_group(const struct region_state *s, uint32_t group);
+bool region_self_is_in_replication_group(const struct region_state *s, uint32_t group);
 /* True if this region has applied all records in the version vector v, except those that are
  * permanently lost. */
-bool region_has_applied_vector(const struct region_state *s, uint32_t group,
-                               const struct region_vector *v);
+bool region_has_applied_version_vector(const struct region_state *s, uint32_t group,
+                                       const struct region_vector *v);
 /* True if this region is catching up or switching to a new origin (writer id). */
 bool region_is_replication_paused(const struct region_state *s, uint32_t group);
 /* True if other regions' records of the group may be applied now. They may not while replication is
@@ -195,7 +196,8 @@ void region_record_request_id(struct region_state *s, struct span id, int64_t re
 void region_expire_request_ids(struct region_state *s, int64_t before_ms);
 void region_vector_copy(struct region_vector *to, struct alloc *alloc,
                         const struct region_vector *from);
-void region_vector_read(struct take *in, struct region_vector *out); /* allocates in in->arena */
+void region_vector_read_from_decoder(struct decoder *in,
+                                     struct region_vector *out); /* allocates in in->arena */
 
 static inline const struct region_table *state_table(const struct region_state *s)
 {
@@ -243,7 +245,7 @@ static inline bool entry_is_valid(const struct entry *e)
 }
 
 void region_entry_encode(const struct entry *e, struct buf *out);
-void region_entry_decode(struct take *in, struct entry *out);
+void region_entry_decode(struct decoder *in, struct entry *out);
 struct entry region_entry_from_kv_version(const struct region_state *s, const struct kv_version *v);
 /* Converts a stored tombstone, user, role or CRDT part to an entry. */
 struct entry region_entry_from_non_kv_item(const struct region_state *s,
@@ -283,34 +285,34 @@ void non_kv_items_free_removed(struct region_state *s); /* does nothing while a 
 void region_gc_stable_tombstones(struct region_state *s, uint32_t group, int64_t now_ms);
 /* Call for each item loaded from a checkpoint. If `x` is a tombstone that all current regions have,
  * counts it in s->held, the number of tombstones kept only for a removed region. */
-void non_kv_item_recount_after_load(struct region_state *s, struct non_kv_item *x);
+void non_kv_item_count_if_retained_tombstone(struct region_state *s, struct non_kv_item *x);
 
 /* ---- hidden.c: entries that a comparison has overwritten ahead of the version vector ---- */
 
 /* Saves the local entry `here`, so that it can be restored if anti-entropy is aborted. Call before
  * anti-entropy replaces it with `theirs`. */
-void region_save_overwritten_entry(struct region_state *s, uint32_t group, const struct entry *here,
-                                   const struct entry *theirs);
+void anti_entropy_save_local_entry_for_abort(struct region_state *s, uint32_t group,
+                                             const struct entry *here, const struct entry *theirs);
 /* Call when a replicated write `loser` loses to the local entry `here`. If an unfinished
  * anti-entropy run copied `here`, saves `loser` as the value to restore should the run be aborted,
  * unless a newer value is already saved. */
-void region_save_losing_entry(struct region_state *s, uint32_t group, const struct entry *here,
-                              const struct entry *loser);
+void anti_entropy_save_losing_write_for_abort(struct region_state *s, uint32_t group,
+                                              const struct entry *here, const struct entry *loser);
 /* Call when a replicated write `loser` loses to the local entry `here`. Saves `loser` if the
  * timestamp of `here` could still be corrected for a wrong clock (restamp.c), because `loser` might
  * then win. */
-void region_save_entry_for_restamp(struct region_state *s, uint32_t group, const struct entry *here,
-                                   const struct entry *loser);
+void region_save_loser_for_clock_correction(struct region_state *s, uint32_t group,
+                                            const struct entry *here, const struct entry *loser);
 /* True if `e` is a write of this region that some region has not confirmed. */
-bool region_entry_may_be_restamped(const struct region_state *s, uint32_t group,
-                                   const struct entry *e);
+bool region_entry_is_unconfirmed_local_write(const struct region_state *s, uint32_t group,
+                                             const struct entry *e);
 /* Finds the saved entry that `here` overwrote or defeated. */
 bool region_find_overwritten_entry(const struct region_state *s, const struct entry *here,
                                    struct entry *out);
 
 /* ---- pin.c: a snapshot of one group, unaffected by later writes ---- */
 
-struct region_pin {
+struct region_snapshot {
     struct alloc *alloc;
     struct region_state *state; /* NULL once the state has been closed */
     uint32_t group;
@@ -324,16 +326,16 @@ struct region_pin {
 };
 /* Opens a snapshot of a replication group. For group 0, the snapshot has the tombstones, users,
  * roles and CRDT parts of all groups, and no keys. */
-struct region_pin *region_snapshot_open(struct region_state *s, uint32_t group);
+struct region_snapshot *region_snapshot_open(struct region_state *s, uint32_t group);
 /* False once the region table has changed or records were discarded. */
-bool region_snapshot_is_valid(const struct region_pin *p);
-void region_snapshot_restart_scan(struct region_pin *p);
-const struct non_kv_item *region_snapshot_next_non_kv_item(struct region_pin *p);
+bool region_snapshot_is_valid(const struct region_snapshot *p);
+void region_snapshot_restart_scan(struct region_snapshot *p);
+const struct non_kv_item *region_snapshot_next_non_kv_item(struct region_snapshot *p);
 /* region_snapshot_scan_step passes the snapshot's entries (including discarded ones) and conflicts
  * to this callback, until it returns false or the step's budget is used up.
  * region_snapshot_scan_step returns true if more remain. */
 typedef bool pin_visit(void *context, const struct entry *e);
-bool region_snapshot_scan_step(struct region_pin *p, pin_visit *visit, void *context);
+bool region_snapshot_scan_step(struct region_snapshot *p, pin_visit *visit, void *context);
 
 /* ---- conflict.c ---- */
 
@@ -367,20 +369,21 @@ bool keyring_save_keys_of_losing_write(struct region_state *s, const struct entr
 /* Call when another region's write `next` replaces `here` in the normal order, without a conflict.
  * If `next` destroys versions of a transit key while two regions may both be acting as home, saves
  * `here` as a conflict anyway. The other home may have encrypted data with those versions. */
-void keyring_retain_destroyed_versions(struct region_state *s, const struct entry *here,
-                                       const struct entry *next);
+void keyring_save_conflict_if_keys_destroyed(struct region_state *s, const struct entry *here,
+                                             const struct entry *next);
 
 /* ---- write.c ---- */
 
 uint64_t region_next_hlc(const struct region_state *s);
 /* Sets the timestamp, writer id and record number of `e` to those of the next record that this
  * region will write. */
-void region_stamp_new_entry(const struct region_state *s, uint32_t group, uint64_t hlc,
-                            struct entry *e);
+void region_set_entry_timestamp_and_record_id(const struct region_state *s, uint32_t group,
+                                              uint64_t hlc, struct entry *e);
 struct region_op region_op_from_entry(const struct entry *e);
-struct region_mark region_write_record(struct region_state *s, uint32_t group, uint64_t hlc,
-                                       const struct region_op *ops, size_t n,
-                                       const struct region_write_info *info);
+struct region_record_stamp region_write_replication_record(struct region_state *s, uint32_t group,
+                                                           uint64_t hlc,
+                                                           const struct region_op *ops, size_t n,
+                                                           const struct region_write_info *info);
 /*
  * Updates the writer's version vector entry and cumulative hash for an applied record, whether this
  * region or another wrote it.
@@ -397,8 +400,8 @@ void region_rereplicate_entry(struct region_state *s, uint8_t space, struct span
 
 /* Sets the timestamp with which `e` is replicated again. Returns false if another region's write
  * has replaced `e` instead. */
-bool restamp_entry(struct region_state *s, uint32_t group, struct entry *e, uint64_t hlc,
-                   int64_t now_ms);
+bool clock_correction_set_entry_timestamp(struct region_state *s, uint32_t group, struct entry *e,
+                                          uint64_t hlc, int64_t now_ms);
 
 /* ---- era.c ---- */
 
@@ -411,28 +414,31 @@ struct region_op region_build_forced_failover_op(const struct regions *r, struct
  *
  * Call in the command that lets this region write as the prefix's home. Does nothing in any other
  * region. */
-void failover_epoch_bump_after_data_loss(struct region_state *s, const struct region_rule *rule,
+void failover_epoch_bump_after_data_loss(struct region_state *s,
+                                         const struct region_prefix_rule *rule,
                                          struct span earlier_home, int64_t now_ms);
 /* Gives an entry that is replicated again after a fork a version number from a new range (era.h).
  * Does nothing unless this region is the key's home. */
-void failover_epoch_renumber_forked_write(struct region_state *s, struct entry *e, int64_t now_ms);
+void region_assign_new_version_to_diverged_write(struct region_state *s, struct entry *e,
+                                                 int64_t now_ms);
 /* True if a write to e's key that arrives now may have been made while two regions both acted as
  * its home. */
 bool region_write_may_be_split_brain(const struct region_state *s, const struct entry *e);
 
 /* The state that is carried over when a prefix's sharing rule is replaced (reshare.c), so that its
  * version numbers keep rising (era.h). */
-struct era_carry {
+struct saved_failover_epoch {
     struct span prefix; /* empty if there is nothing to carry over */
     uint64_t takeovers;
 };
-struct era_carry failover_epoch_save_for_rule_change(const struct region_state *s,
-                                                     struct arena *arena);
-void failover_epoch_restore_saved(struct region_state *s, struct era_carry carry, int64_t now_ms);
+struct saved_failover_epoch failover_epoch_save_for_rule_change(const struct region_state *s,
+                                                                struct arena *arena);
+void failover_epoch_restore_saved(struct region_state *s, struct saved_failover_epoch carry,
+                                  int64_t now_ms);
 /* Raises this home region's range of version numbers (era.h) above the versions that the prefix's
  * keys got under earlier sharing rules. */
-void failover_epoch_bump_past_key_versions(struct region_state *s, const struct region_rule *rule,
-                                           int64_t now_ms);
+void failover_epoch_bump_past_key_versions(struct region_state *s,
+                                           const struct region_prefix_rule *rule, int64_t now_ms);
 /* Calls failover_epoch_bump_past_key_versions for each prefix that this region is about to share as
  * its home. */
 void failover_epoch_bump_for_new_prefixes(struct region_state *s, int64_t now_ms);
@@ -445,17 +451,18 @@ struct span revocation_get_deleted_user(const struct region_state *s, const stru
 /* Prepares a revocation marker (revocation.c) for each grant that a local write has revoked. */
 void revocation_on_local_write(struct region_state *s, const struct entry *before,
                                const struct entry *after);
-/* Like region_write_record for AUTH_GROUP, but adds the markers that revocation_on_local_write
- * prepared. */
-void region_write_auth_record(struct region_state *s, uint64_t hlc, const struct region_op *ops,
-                              size_t n, const struct region_write_info *about);
+/* Like region_write_replication_record for AUTH_GROUP, but adds the markers that
+ * revocation_on_local_write prepared. */
+void region_write_auth_replication_record(struct region_state *s, uint64_t hlc,
+                                          const struct region_op *ops, size_t n,
+                                          const struct region_write_info *about);
 /* True if the deletion `lost` takes effect although it lost to `won`. Its writer also deleted the
  * enclosing Vault mount or AppRole, so the home region will delete `won`. */
 bool revocation_will_delete_winning_write(const struct region_state *s, const struct entry *lost,
                                           const struct entry *won);
 /* True if revocation markers will apply every change of the losing write `lost` to the winning
  * secret `won`. */
-bool revocations_subsume_lost_secret_write(const struct region_state *s, const struct entry *lost,
+bool revocations_cover_losing_secret_write(const struct region_state *s, const struct entry *lost,
                                            const struct entry *won);
 /* Call before storing the secret `lost` as a conflict. Erases the versions that another home region
  * has destroyed, so that the conflict does not preserve their data. */
@@ -464,8 +471,8 @@ void revocation_erase_destroyed_versions(const struct region_state *s, struct en
 /* True if the deletion e has a revocation marker, so that it takes effect even if it loses to a
  * concurrent write. */
 bool deletion_has_revocation_marker(const struct region_state *s, const struct entry *e);
-/* True if the revocation marker's record was discarded, but revocation_enforce_all will replicate
- * the marker again. */
+/* True if the revocation marker's record was discarded, but revocation_remove_all_revoked_grants
+ * will replicate the marker again. */
 bool revocation_needs_rereplication(const struct region_state *s, struct span marker);
 /* Call after applying another region's record. If this is the home region, removes revoked grants
  * from the entries that the record affects. */
@@ -473,34 +480,35 @@ void revocation_on_remote_record(struct region_state *s, uint64_t origin,
                                  const struct region_record *r);
 /* In the home region, removes revoked grants from all entries. `before` is the version vector from
  * before the anti-entropy run that has just ended, or NULL. */
-void revocation_enforce_all(struct region_state *s, const struct region_vector *before);
+void revocation_remove_all_revoked_grants(struct region_state *s,
+                                          const struct region_vector *before);
 
 /* ---- denylist.c: revoked tokens and certificates ---- */
 
 /* True if anti-entropy must keep our entry `here` although its record was discarded. That is the
  * case if `here` revokes a token or certificate, and the source region's entry `theirs` revokes
  * less. */
-bool denylist_keeps_entry(const struct region_state *s, const struct entry *here,
-                          const struct entry *theirs);
-/* Replicates again the entries that denylist_keeps_entry has kept. */
-void denylist_rereplicate(struct region_state *s);
+bool denylist_must_keep_local_entry(const struct region_state *s, const struct entry *here,
+                                    const struct entry *theirs);
+/* Replicates again the entries that denylist_must_keep_local_entry has kept. */
+void denylist_replicate_entries_again(struct region_state *s);
 
 /* ---- receive.c: applying the records of other regions ---- */
 
 enum err region_apply_remote_record(struct region_state *s, const struct region_command *c,
                                     struct arena *arena, uint8_t *outcome);
 void region_apply_home_change_op(struct region_state *s, const struct region_op *op,
-                                 struct region_mark mark);
+                                 struct region_record_stamp mark);
 
 /* ---- merge.c: the log commands of an anti-entropy comparison ---- */
 
 struct head {
     uint64_t origin;
-    struct tail applied, ahead;
+    struct history_position applied, ahead;
     struct region_vector seen;
 };
 /* A region's replication position for every writer in a group. */
-struct heads {
+struct replication_positions {
     uint64_t epoch, last_hlc;
     struct head *items;
     size_t n;
@@ -509,7 +517,8 @@ struct heads {
 };
 void replication_positions_encode(const struct region_state *s, uint32_t group, bool with_details,
                                   struct buf *out);
-bool replication_positions_decode(struct span bytes, struct arena *arena, struct heads *out);
+bool replication_positions_decode(struct span bytes, struct arena *arena,
+                                  struct replication_positions *out);
 enum err anti_entropy_begin_merge(struct region_state *s, const struct region_command *c,
                                   struct arena *arena);
 enum err anti_entropy_merge_entry(struct region_state *s, const struct region_command *c);
@@ -529,19 +538,20 @@ enum err anti_entropy_apply_repair_command(struct region_state *s, const struct 
 /* ---- origin.c ---- */
 
 /* What this region knew before a new version of the region table took effect. */
-struct before_table {
+struct state_before_table_change {
     uint64_t origin; /* this region's writer id */
     /* Bit mask of the groups in which our records from a retired writer id may differ from other
-     * regions' copies (region_sync_find_groups_that_may_fork). */
+     * regions' copies (region_sync_find_possibly_diverged_groups). */
     uint64_t unverified;
     bool restored; /* this region was restored from a backup, and has written nothing since */
 };
 /* Call when a new version of the region table takes effect. */
-void writer_id_on_region_table_change(struct region_state *s, struct before_table before);
+void writer_id_on_region_table_change(struct region_state *s,
+                                      struct state_before_table_change before);
 void region_on_history_diverged(struct region_state *s, const struct region_command *c,
                                 int64_t now_ms);
-void writer_id_encode_final_positions(const struct region_state *s, const struct ending *endings,
-                                      struct buf *out);
+void writer_id_encode_final_positions(const struct region_state *s,
+                                      const struct writer_final_position *endings, struct buf *out);
 enum err region_switch_to_new_writer_id(struct region_state *s, const struct region_command *c,
                                         int64_t now_ms, struct arena *arena);
 void region_resume_writes(struct region_state *s);
@@ -551,15 +561,15 @@ bool region_has_replicated_data(const struct region_state *s);
 /* ---- reshare.c ---- */
 
 /* Returns the sharing rule of the prefix that contains a key or a CRDT part, or NULL. */
-const struct region_rule *region_entry_find_prefix_rule(const struct region_state *s,
-                                                        const struct entry *e);
+const struct region_prefix_rule *region_entry_find_prefix_rule(const struct region_state *s,
+                                                               const struct entry *e);
 /* True if e, received in a record of this group, was written before its prefix's sharing rule was
  * last replaced. */
 bool region_entry_predates_prefix_rule(const struct region_state *s, uint32_t group,
                                        const struct entry *e);
 /* True if `e` was replicated under an earlier sharing rule of its prefix. Every region under that
  * rule had `e`, because a rule is replaced only once they all have the same writes. */
-bool region_entry_synced_under_old_rule(const struct region_state *s, const struct entry *e);
+bool region_entry_synced_under_old_prefix_rule(const struct region_state *s, const struct entry *e);
 /* Stores as a conflict a write that was made under an earlier sharing rule and arrived after that
  * rule was replaced. */
 void region_save_late_write_as_conflict(struct region_state *s, const struct entry *late);

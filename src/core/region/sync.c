@@ -97,7 +97,7 @@ void sync_begin_peer_exchange(struct region_sync *y, struct peer *p)
     x->serial = 0;
     x->waits = false;
     x->asked = x->answered = 0;
-    x->in = (struct take){ 0 };
+    x->in = (struct decoder){ 0 };
     buf_shrink(&x->question, 0);
     buf_shrink(&x->answer, 0);
 }
@@ -111,7 +111,7 @@ struct buf *sync_begin_request(struct region_sync *y, enum message_kind kind)
     return &x->question;
 }
 
-void sync_send_exchange_request(struct region_sync *y)
+void sync_send_request_to_peer(struct region_sync *y)
 {
     struct exchange *x = &y->exchange;
     x->waits = true;
@@ -123,14 +123,14 @@ void sync_send_exchange_request(struct region_sync *y)
 void region_sync_on_reply(struct region_sync *y, struct span from, struct span answer)
 {
     struct exchange *x = &y->exchange;
-    struct take in = { .rest = answer };
+    struct decoder in = { .rest = answer };
     uint8_t kind = decoder_read_byte(&in, MESSAGE_KINDS - 1);
     if (!x->waits || x->peer != sync_peer_find(y, from) || decoder_read_u64(&in) != x->id ||
         decoder_read_varint(&in) != x->serial || !kind)
         return;
     buf_reset(&x->answer);
     buf_span(&x->answer, in.rest);
-    x->in = (struct take){ .rest = buf_all(&x->answer) };
+    x->in = (struct decoder){ .rest = buf_all(&x->answer) };
     x->answered = kind;
     x->waits = false;
 }
@@ -156,7 +156,8 @@ static bool peer_has_auth(const struct region_sync *y, uint32_t group)
     for (size_t i = 0; i < t->n_regions; i++) {
         struct span name = t->regions[i].name;
         const struct peer *p = sync_peer_find(y, name);
-        if (!span_equal(name, regions_local_name(s->table)) && region_in_group(t, name, group) &&
+        if (!span_equal(name, regions_local_name(s->table)) &&
+            region_is_in_replication_group(t, name, group) &&
             (p && p->origin ? p->auth : remembered))
             return true;
     }
@@ -193,10 +194,10 @@ static void expel_silent(struct region_sync *y, const struct region_state *s)
             continue;
         names[n++] = t->regions[i].name;
         silent |= UINT32_C(1) << i;
-        news = news || !next || region_find(next, t->regions[i].name) >= 0;
+        news = news || !next || region_find_index_by_name(next, t->regions[i].name) >= 0;
         first = first && i > 0;
     }
-    if (region_find_prefix_without_replica(t, silent, 0) ||
+    if (region_find_prefix_losing_last_replica(t, silent, 0) ||
         region_auth_is_off_but_on_in_peers(y, AUTH_GROUP))
         return;
     if (news && 2 * (t->n_regions - n) + first > t->n_regions)
@@ -207,14 +208,14 @@ static void expel_silent(struct region_sync *y, const struct region_state *s)
 }
 
 static bool final_records_are_lost(const struct region_sync *y, const struct region_state *s,
-                                   const struct region_ended *e)
+                                   const struct region_retired_writer *e)
 {
-    if (!region_self_is_in_group(s, e->group) ||
+    if (!region_self_is_in_replication_group(s, e->group) ||
         region_vector_get(region_applied_version_vector(s, e->group), e->origin) >= e->last)
         return false;
     for (size_t i = 0; i < y->peers.n; i++) {
         const struct peer *p = y->peers.items[i];
-        if (region_in_group(state_table(s), name_of(&p->name), e->group) &&
+        if (region_is_in_replication_group(state_table(s), name_of(&p->name), e->group) &&
             (!sync_peer_has_same_region_table(y, p, e->group) ||
              region_vector_get(&p->groups[e->group].heads.applied, e->origin) >= e->last))
             return false;
@@ -249,9 +250,10 @@ static void step_while_removed(struct region_sync *y, const struct region_state 
     prefix_rule_change_cleanup_stop(y);
     anti_entropy_close(y);
     region_rereplication_stop(y);
-    if (regions_removal_reason(s->table) == REGION_END_LEFT && region_has_replicated_data(s))
+    if (regions_local_region_removal_reason(s->table) == REGION_END_LEFT &&
+        region_has_replicated_data(s))
         sync_propose(y, (struct region_command){ .kind = REGION_DO_PURGE });
-    if (regions_removal_reason(s->table) == REGION_END_EXPELLED &&
+    if (regions_local_region_removal_reason(s->table) == REGION_END_EXPELLED &&
         !regions_proposed_table(s->table))
         sync_propose_region_table_change(y, (struct region_change){ .kind = REGION_CHANGE_REJOIN });
 }
@@ -269,15 +271,16 @@ bool region_sync_step(struct region_sync *y, int64_t now_ms, int64_t wall_ms)
     if (x->waits &&
         (now_ms - x->asked_ms > patience_ms || now_ms - x->peer->heard_ms > SYNC_SILENT_MS))
         region_sync_on_disconnect(y, name_of(&x->peer->name));
-    if (regions_removal_reason(s->table)) {
+    if (regions_local_region_removal_reason(s->table)) {
         step_while_removed(y, s);
         return false;
     }
     if (region_detect_diverged_history(y))
         return false;
-    bool more = s->table->renewing ? region_renew_writer_id_step(y) : region_rereplication_step(y);
+    bool more =
+        s->table->renewing ? region_run_writer_id_change_step(y) : region_rereplication_step(y);
     if (!s->table->renewing && !y->pending)
-        catch_up_start_if_needed(y);
+        anti_entropy_start_if_needed(y);
     if (y->comparison && !y->pending)
         more = anti_entropy_run_step(y) || more;
     if (!y->pending)

@@ -59,7 +59,7 @@ void region_sync_on_backup_restored(struct region_sync *y);
 #define REGION_BACKUP_KEY "confman/failover/backup"
 /* Fills the empty buffer with the value for REGION_BACKUP_KEY. Returns false if nothing needs
  * storing. */
-bool region_sync_encode_restore_marker(struct region_sync *y, struct buf *out);
+bool region_sync_encode_backup_restore_marker(struct region_sync *y, struct buf *out);
 /* Pass true once this member is leader and has applied an entry of its term; false on step-down. */
 void region_sync_set_leader(struct region_sync *y, bool is_leader);
 /* Call every 100 ms, and after region_sync_on_applied or region_sync_on_reply. Returns true if it
@@ -103,11 +103,11 @@ void region_sync_on_records_unavailable(struct region_sync *y, struct span regio
 /* Call before proposing REGION_DO_GOSSIP. If the message's table retires a writer id, our records
  * of that writer may differ from other regions' records with the same numbers. Returns a bit mask
  * of the groups in which the chain hashes cannot prove that they match. */
-uint64_t region_sync_find_groups_that_may_fork(const struct region_sync *y, struct span gossip);
+uint64_t region_sync_find_possibly_diverged_groups(const struct region_sync *y, struct span gossip);
 /* After a split brain, adopting the region table in `gossip` discards our side's writes since the
  * split. Returns true if that would silently undo deletions or revocations, because we have already
  * dropped their tombstones. */
-bool region_sync_would_lose_deletions(const struct region_sync *y, struct span gossip);
+bool region_sync_new_table_would_undo_deletions(const struct region_sync *y, struct span gossip);
 
 /* ---- operator requests ---- */
 
@@ -155,13 +155,14 @@ struct region_peer_status region_sync_get_peer_status(const struct region_sync *
 
 /* ---- serving anti-entropy requests: one source per incoming connection, on any member ---- */
 
-struct region_source;
-struct region_source *anti_entropy_server_open(struct region_sync *y, struct span region);
-void anti_entropy_server_close(struct region_source *x); /* call before region_sync_close */
-void anti_entropy_server_on_request(struct region_source *x, struct span request, int64_t now_ms);
+struct anti_entropy_server;
+struct anti_entropy_server *anti_entropy_server_open(struct region_sync *y, struct span region);
+void anti_entropy_server_close(struct anti_entropy_server *x); /* call before region_sync_close */
+void anti_entropy_server_on_request(struct anti_entropy_server *x, struct span request,
+                                    int64_t now_ms);
 /* Call after each request and once a second. Appends a complete reply when one is ready. Returns
  * true if it must be called again in the next loop iteration. */
-bool anti_entropy_server_step(struct region_source *x, int64_t now_ms, struct buf *reply);
+bool anti_entropy_server_step(struct anti_entropy_server *x, int64_t now_ms, struct buf *reply);
 
 /* True if authentication is off in this region but on in another region of the group. Anybody could
  * then control this region, so it must not become a home region or remove other regions. */

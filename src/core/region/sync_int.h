@@ -43,7 +43,7 @@ enum message_kind {
 /* What a peer region's last heartbeat reported about one replication group. */
 struct peer_group {
     bool told, source, comparing;
-    struct heads heads;
+    struct replication_positions heads;
     bool forked;     /* the peer's history of some writer's records differs from ours */
     bool forked_own; /* the peer's history of this region's own records differs from ours */
     bool gone;       /* the peer cannot send the next records, so anti-entropy must catch up */
@@ -85,7 +85,7 @@ struct exchange {
     uint8_t answered; /* enum message_kind of the reply; 0 if there is no reply yet */
     int64_t asked_ms;
     struct buf question, answer;
-    struct take in; /* the unread rest of the reply */
+    struct decoder in; /* the unread rest of the reply */
 };
 
 /*
@@ -100,12 +100,12 @@ struct bisection {
     uint64_t low, high; /* records after `high` differ; no difference is known up to `low` */
     uint64_t common;    /* the records up to this number are the same in both histories */
     size_t report;      /* the region being queried, as an index into regions.reports */
-    struct ending endings[REGION_GROUPS_MAX + 1];
+    struct writer_final_position endings[REGION_GROUPS_MAX + 1];
 };
 
 /* State of the scan for entries left over from a replaced sharing rule. */
 struct sweep {
-    struct region_pin *pin;
+    struct region_snapshot *pin;
     uint64_t version; /* regions_change_counter when the scan began */
     uint32_t done;    /* bit (id - 1) is set for each group without leftover entries */
     bool found;       /* the current pass has found a leftover entry */
@@ -144,7 +144,7 @@ struct region_sync {
     struct bisection bisection;
     struct restamp restamp;
     struct comparison *comparison;
-    struct region_pin *reissuing;
+    struct region_snapshot *reissuing;
     size_t reissued;        /* entries rewritten in this pass */
     uint32_t reissue_group; /* groups with a lower id are done */
     uint64_t reissue_version;
@@ -164,9 +164,9 @@ struct buf *sync_get_scratch_buffer(struct region_sync *y); /* clears and return
 void sync_propose_region_table_change(struct region_sync *y, struct region_change c);
 /* Starts a new exchange with p, or ends the current exchange if p is NULL. */
 void sync_begin_peer_exchange(struct region_sync *y, struct peer *p);
-/* Begins a request and returns the buffer for its body. sync_send_exchange_request sends it. */
+/* Begins a request and returns the buffer for its body. sync_send_request_to_peer sends it. */
 struct buf *sync_begin_request(struct region_sync *y, enum message_kind kind);
-void sync_send_exchange_request(struct region_sync *y);
+void sync_send_request_to_peer(struct region_sync *y);
 void sync_write_message_header(struct buf *out, uint8_t kind, uint64_t id, uint64_t serial);
 
 /* ---- beat.c ---- */
@@ -189,13 +189,13 @@ bool sync_lookup_history_hash(const struct region_sync *y, uint32_t group, uint6
  * True if the local cumulative hash of the writer's records up to tail.number differs from
  * tail.chain. False if either hash is unknown.
  */
-bool sync_history_hash_differs(const struct region_sync *y, uint32_t group, uint64_t origin,
-                               struct tail tail);
+bool sync_history_hash_differs_from_local(const struct region_sync *y, uint32_t group,
+                                          uint64_t origin, struct history_position tail);
 /* Compares a peer's replication positions `h` with ours. Returns the id of a writer whose
  * cumulative hash differs, or 0. If several differ, this region's own id is preferred. Our own id
  * is also returned if we have lost the hash needed to check it. */
 uint64_t sync_find_diverged_writer(const struct region_sync *y, uint32_t group,
-                                   const struct heads *h);
+                                   const struct replication_positions *h);
 /* True if this region can serve the group to a region that is catching up. */
 bool sync_can_serve_catch_up(const struct region_state *s, uint32_t group);
 void sync_advance_stable_vector(struct region_sync *y, uint32_t group);
@@ -205,28 +205,31 @@ void sync_advance_stable_vector(struct region_sync *y, uint32_t group);
 /* True once a region that is correcting wrong timestamps may switch to its new writer id. Sets
  * *valid_hlc to the highest timestamp that remains valid. That limit comes from other regions'
  * heartbeats. If they do not arrive in time, all timestamps remain valid. */
-bool restamp_is_ready(struct region_sync *y, const struct ending *endings, uint64_t *valid_hlc);
-void restamp_enqueue(struct region_sync *y, const struct entry *e);
-bool restamp_propose_queued(struct region_sync *y); /* returns false if no writes were queued */
-void restamp_clear_queue(struct region_sync *y);
+bool clock_correction_may_switch_writer_id(struct region_sync *y,
+                                           const struct writer_final_position *endings,
+                                           uint64_t *valid_hlc);
+void clock_correction_enqueue_write(struct region_sync *y, const struct entry *e);
+bool clock_correction_propose_queued_writes(
+    struct region_sync *y); /* returns false if no writes were queued */
+void clock_correction_clear_write_queue(struct region_sync *y);
 
 /* ---- the leader's work; a step returns true if it has more to do at once ---- */
 
 bool region_detect_diverged_history(struct region_sync *y); /* true if it proposed a command */
-bool region_renew_writer_id_step(struct region_sync *y);
+bool region_run_writer_id_change_step(struct region_sync *y);
 bool region_rereplication_step(struct region_sync *y);
 void region_rereplication_stop(struct region_sync *y);
 void prefix_rule_activate_next_if_ready(struct region_sync *y);
 bool prefix_rule_change_cleanup_step(struct region_sync *y);
 void prefix_rule_change_cleanup_stop(struct region_sync *y);
-void catch_up_start_if_needed(struct region_sync *y);
+void anti_entropy_start_if_needed(struct region_sync *y);
 
 /* ---- verify.c ---- */
 
-struct verification {
+struct history_check {
     struct peer *source;
     uint32_t group;
-    struct heads theirs;
+    struct replication_positions theirs;
     int64_t deadline_ms;    /* deadline for reaching the region that wrote the records */
     size_t next;            /* the index in theirs.items of the stream that is being verified */
     int attempts;           /* requests sent for that stream */
@@ -235,15 +238,15 @@ struct verification {
     struct region_vector unverified;
 };
 /* Call while the exchange is not waiting. Returns true once all streams have been checked. */
-bool history_check_step(struct region_sync *y, struct verification *v);
+bool history_check_run_step(struct region_sync *y, struct history_check *v);
 /* Directs further requests to the anti-entropy source again, after a request went to the region
  * that wrote a stream. */
-void history_check_switch_to_source_peer(struct region_sync *y, const struct verification *v);
+void history_check_switch_to_source_peer(struct region_sync *y, const struct history_check *v);
 /* True if the local entry `e` comes from a writer whose history we could not verify against the
  * source region's. The source then may never have had `e`, even though it has applied a record with
  * the same number. */
-bool history_source_may_have_missed_entry(const struct region_sync *y, const struct verification *v,
-                                          const struct entry *e);
+bool history_check_peer_may_have_missed_entry(const struct region_sync *y,
+                                              const struct history_check *v, const struct entry *e);
 
 /* ---- compare.c ---- */
 

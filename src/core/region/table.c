@@ -6,7 +6,7 @@
 /* A table keeps the format that older releases read until all regions are upgraded. */
 enum { TABLE_FORMAT_FIRST = 1, TABLE_FORMAT = 2 };
 
-static void write_rule(const struct region_table *t, const struct region_rule *rule,
+static void write_rule(const struct region_table *t, const struct region_prefix_rule *rule,
                        struct buf *out)
 {
     buf_sized(out, rule->prefix);
@@ -122,7 +122,8 @@ static bool read_regions(struct span *s, struct arena *arena, struct region_tabl
     for (size_t i = 0; i < n; i++) {
         struct region_info *r = &items[i];
         if (!span_sized(s, REGION_NAME_MAX, &r->name) || !region_name_is_valid(r->name) ||
-            !span_u64(s, &r->origin) || !read_urls(s, arena, r) || region_find(out, r->name) >= 0 ||
+            !span_u64(s, &r->origin) || !read_urls(s, arena, r) ||
+            region_find_index_by_name(out, r->name) >= 0 ||
             (r->origin && region_find_by_writer_id(out, r->origin) >= 0))
             return false;
         r->name = arena_copy(arena, r->name);
@@ -152,7 +153,7 @@ static bool read_groups(struct span *s, struct arena *arena, struct region_table
 
 /* Reads the fields that a prefix rule gets when it replaces an earlier rule: `since`, `heir` and
  * `previous_group`. */
-static bool read_replacement(struct span *s, struct region_rule *r)
+static bool read_replacement(struct span *s, struct region_prefix_rule *r)
 {
     uint64_t group;
     if (!span_varint(s, &r->since) || !span_sized(s, REGION_NAME_MAX, &r->heir) ||
@@ -163,9 +164,9 @@ static bool read_replacement(struct span *s, struct region_rule *r)
 }
 
 static bool read_rule(struct span *s, struct arena *arena, const struct region_table *t,
-                      struct region_rule *r)
+                      struct region_prefix_rule *r)
 {
-    *r = (struct region_rule){ 0 };
+    *r = (struct region_prefix_rule){ 0 };
     if (!span_sized(s, REGION_PREFIX_MAX, &r->prefix) || !r->prefix.len || !span_u8(s, &r->kind) ||
         r->kind > REGION_REPLICATED || !read_id(s, &r->group) || !region_group_find(t, r->group) ||
         !span_sized(s, REGION_NAME_MAX, &r->founder) || !region_name_is_valid(r->founder) ||
@@ -195,10 +196,10 @@ static bool read_rules(struct span *s, struct arena *arena, struct region_table 
     size_t n;
     if (!region_decode_item_count(s, REGION_RULES_MAX, &n))
         return false;
-    struct region_rule *items = ARENA_ARRAY(arena, struct region_rule, n);
+    struct region_prefix_rule *items = ARENA_ARRAY(arena, struct region_prefix_rule, n);
     out->rules = items;
     for (size_t i = 0; i < n; i++) {
-        struct region_rule *r = &items[i];
+        struct region_prefix_rule *r = &items[i];
         if (!read_rule(s, arena, out, r) || r->kind == REGION_LOCAL)
             return false;
         if (i && span_compare(items[i - 1].prefix, r->prefix) >= 0)
@@ -213,10 +214,10 @@ static bool read_ended(struct span *s, struct arena *arena, struct region_table 
     size_t n;
     if (!region_decode_item_count(s, REGION_ENDED_MAX, &n))
         return false;
-    struct region_ended *items = ARENA_ARRAY(arena, struct region_ended, n);
+    struct region_retired_writer *items = ARENA_ARRAY(arena, struct region_retired_writer, n);
     out->ended = items;
     out->n_ended = n;
-    for (struct region_ended *e = items; e < items + n; e++) {
+    for (struct region_retired_writer *e = items; e < items + n; e++) {
         if (!span_u64(s, &e->origin) || !read_id(s, &e->group) || !span_varint(s, &e->last) ||
             !span_u64(s, &e->chain) || !span_sized(s, REGION_NAME_MAX, &e->name) ||
             !span_u8(s, &e->why) || !e->why || e->why >= REGION_ENDS ||
@@ -246,7 +247,7 @@ enum err region_table_decode(struct span bytes, struct arena *arena, struct regi
 
 /* ---- lookups ---- */
 
-int region_find(const struct region_table *t, struct span name)
+int region_find_index_by_name(const struct region_table *t, struct span name)
 {
     for (size_t i = 0; i < t->n_regions; i++)
         if (span_equal(t->regions[i].name, name))
@@ -262,7 +263,8 @@ int region_find_by_writer_id(const struct region_table *t, uint64_t origin)
     return -1;
 }
 
-const struct region_rule *region_get_prefix_rule(const struct region_table *t, struct span prefix)
+const struct region_prefix_rule *region_get_prefix_rule(const struct region_table *t,
+                                                        struct span prefix)
 {
     for (size_t i = 0; i < t->n_rules; i++)
         if (span_equal(t->rules[i].prefix, prefix))
@@ -278,15 +280,16 @@ const struct region_group *region_group_find(const struct region_table *t, uint3
     return NULL;
 }
 
-bool region_in_group(const struct region_table *t, struct span name, uint32_t group)
+bool region_is_in_replication_group(const struct region_table *t, struct span name, uint32_t group)
 {
-    int at = region_find(t, name);
+    int at = region_find_index_by_name(t, name);
     const struct region_group *g = region_group_find(t, group);
     return at >= 0 && g && g->regions >> at & 1;
 }
 
-const struct region_rule *region_find_prefix_without_replica(const struct region_table *t,
-                                                             uint32_t leaving, uint32_t unready)
+const struct region_prefix_rule *
+region_find_prefix_losing_last_replica(const struct region_table *t, uint32_t leaving,
+                                       uint32_t unready)
 {
     for (size_t i = 0; i < t->n_rules; i++) {
         uint32_t holders = region_group_find(t, t->rules[i].group)->regions;
@@ -296,8 +299,8 @@ const struct region_rule *region_find_prefix_without_replica(const struct region
     return NULL;
 }
 
-const struct region_ended *region_find_retired_writer_id(const struct region_table *t,
-                                                         uint32_t group, uint64_t origin)
+const struct region_retired_writer *region_find_retired_writer_id(const struct region_table *t,
+                                                                  uint32_t group, uint64_t origin)
 {
     for (size_t i = 0; i < t->n_ended; i++)
         if (t->ended[i].origin == origin && (!group || t->ended[i].group == group))
@@ -308,11 +311,12 @@ const struct region_ended *region_find_retired_writer_id(const struct region_tab
 struct span region_name_for_writer_id(const struct region_table *t, uint64_t origin)
 {
     int at = region_find_by_writer_id(t, origin);
-    const struct region_ended *e = at < 0 ? region_find_retired_writer_id(t, 0, origin) : NULL;
+    const struct region_retired_writer *e =
+        at < 0 ? region_find_retired_writer_id(t, 0, origin) : NULL;
     return at >= 0 ? t->regions[at].name : e ? e->name : SPAN_NONE;
 }
 
-const char *region_type_name(enum region_type type)
+const char *region_merge_policy_name(enum region_merge_policy type)
 {
     static const char *const names[REGION_TYPES] = {
         "replicated", "counter", "bounded-counter", "set", "siblings", "first-writer", "max", "min",

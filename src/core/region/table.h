@@ -50,7 +50,7 @@ enum region_kind {
 };
 
 /* How the values below a replicated prefix merge. Stored: append, never renumber. */
-enum region_type {
+enum region_merge_policy {
     REGION_TYPE_LAST, /* plain keys: the last writer wins */
     REGION_TYPE_COUNTER,
     REGION_TYPE_BOUNDED,
@@ -62,7 +62,8 @@ enum region_type {
     REGION_TYPES
 };
 enum { REGION_SET_MAX = 1000, REGION_ELEMENT_MAX = 256, REGION_SIBLING_MAX = 64 << 10 };
-const char *region_type_name(enum region_type type); /* the policy name that users see */
+const char *
+region_merge_policy_name(enum region_merge_policy type); /* the policy name that users see */
 
 struct region_info {
     struct span name;
@@ -78,12 +79,12 @@ struct region_group {
     uint32_t regions;
 };
 
-struct region_rule {
+struct region_prefix_rule {
     struct span prefix;
     uint8_t kind;        /* REGION_HOME or REGION_REPLICATED */
     uint32_t group;      /* group id */
     struct span founder; /* the region that shared the prefix, and may have had keys there before */
-    uint8_t type;        /* how concurrent values merge (enum region_type) */
+    uint8_t type;        /* how concurrent values merge (enum region_merge_policy) */
     struct span webhook; /* URL of a webhook that merges concurrent values, or empty */
     /* Entries with timestamps up to this value were written under an earlier rule of the prefix; 0
      * if there was none. */
@@ -95,7 +96,7 @@ struct region_rule {
 };
 
 /* Why an origin (a region's writer id) was retired. Stored: append, never renumber. */
-enum region_end {
+enum writer_retirement_reason {
     REGION_END_NONE,
     REGION_END_LEFT,     /* the region removed itself */
     REGION_END_REMOVED,  /* removed by an operator elsewhere; rejoins only on request */
@@ -109,13 +110,13 @@ enum region_end {
 };
 
 /* A retired origin (writer id): no region writes under it any more. */
-struct region_ended {
+struct region_retired_writer {
     uint64_t origin;
     uint32_t group;
     uint64_t last;    /* number of the final record; later records are never accepted */
     uint64_t chain;   /* cumulative hash of the writer's records up to the final one */
     struct span name; /* name of the region that used this writer id */
-    uint8_t why;      /* why the writer id was retired (enum region_end) */
+    uint8_t why;      /* why the writer id was retired (enum writer_retirement_reason) */
     uint64_t epoch;   /* the version of the region table that retired the writer id */
     /*
      * The regions that discarded this writer's records after record number `common`, as a bit mask
@@ -132,15 +133,15 @@ struct region_table {
     uint64_t federation; /* the federation's id */
     uint64_t epoch;      /* the table's version; 0 if there is no table */
     const struct region_info *regions;
-    const struct region_group *groups; /* sorted by id */
-    const struct region_rule *rules;   /* sorted by prefix */
-    const struct region_ended *ended;
+    const struct region_group *groups;      /* sorted by id */
+    const struct region_prefix_rule *rules; /* sorted by prefix */
+    const struct region_retired_writer *ended;
     size_t n_regions, n_groups, n_rules, n_ended;
     int64_t accepted_ms; /* records stamped up to this time are never held back for clock skew */
     bool upgraded;       /* see regions_are_all_upgraded */
     /* A pending rule that will replace the current rule of its prefix; the prefix is empty if there
      * is none. A rule of kind REGION_LOCAL stops sharing the prefix. See reshare.c. */
-    struct region_rule target;
+    struct region_prefix_rule target;
     /* Timestamp of the last replacement of a rule. All later writes have higher timestamps. */
     uint64_t cut;
 };
@@ -150,25 +151,27 @@ void region_table_encode(const struct region_table *t, struct buf *out);
  * malformed or inconsistent table, and ERR_FORMAT for a table from a newer release. */
 enum err region_table_decode(struct span bytes, struct arena *arena,
                              struct region_table *out) MUST_CHECK;
-int region_find(const struct region_table *t, struct span name); /* index, or -1 */
+int region_find_index_by_name(const struct region_table *t, struct span name); /* index, or -1 */
 /* Returns the index of the region whose current writer id is `origin`, or -1. */
 int region_find_by_writer_id(const struct region_table *t, uint64_t origin);
 /* Returns the rule of exactly this prefix, or NULL. */
-const struct region_rule *region_get_prefix_rule(const struct region_table *t, struct span prefix);
+const struct region_prefix_rule *region_get_prefix_rule(const struct region_table *t,
+                                                        struct span prefix);
 /* Returns the group with this id, or NULL. */
 const struct region_group *region_group_find(const struct region_table *t, uint32_t id);
-bool region_in_group(const struct region_table *t, struct span name, uint32_t group);
+bool region_is_in_replication_group(const struct region_table *t, struct span name, uint32_t group);
 /* Looks up a retired origin (writer id). Returns NULL if the origin is not retired. Group 0 matches
  * any group. */
-const struct region_ended *region_find_retired_writer_id(const struct region_table *t,
-                                                         uint32_t group, uint64_t origin);
+const struct region_retired_writer *region_find_retired_writer_id(const struct region_table *t,
+                                                                  uint32_t group, uint64_t origin);
 /* Returns the name of the region that has or had the writer id `origin`. */
 struct span region_name_for_writer_id(const struct region_table *t, uint64_t origin);
 bool region_name_is_valid(struct span name);
 /* Returns a shared prefix that would lose its last copy if the regions in the mask `leaving` were
  * removed, or NULL. Copies in the regions of the mask `unready` do not count. */
-const struct region_rule *region_find_prefix_without_replica(const struct region_table *t,
-                                                             uint32_t leaving, uint32_t unready);
+const struct region_prefix_rule *
+region_find_prefix_losing_last_replica(const struct region_table *t, uint32_t leaving,
+                                       uint32_t unready);
 
 /* ---- a region's replicated table state ---- */
 
@@ -184,13 +187,13 @@ const struct region_table *regions_proposed_table(const struct regions *r);
 struct span regions_local_name(const struct regions *r);   /* this region's name, or empty */
 uint64_t regions_local_writer_id(const struct regions *r); /* this region's writer id, or 0 */
 /* Returns why this region is not in the table, or REGION_END_NONE. */
-enum region_end regions_removal_reason(const struct regions *r);
+enum writer_retirement_reason regions_local_region_removal_reason(const struct regions *r);
 /* Returns why this region is switching to a new origin (writer id), or REGION_END_NONE. */
-enum region_end regions_writer_id_change_reason(const struct regions *r);
+enum writer_retirement_reason regions_writer_id_change_reason(const struct regions *r);
 /* True if this region is listed first in the replication group. The first region does the tasks
  * that must run in only one region. */
-bool regions_is_first_in_group(const struct regions *r, uint32_t group);
-bool regions_is_drained(const struct regions *r);
+bool regions_local_region_is_first_in_group(const struct regions *r, uint32_t group);
+bool regions_local_region_is_drained(const struct regions *r);
 /* True once every region has confirmed that all its members run cluster version 12. False without a
  * table. Only then may a region write something that an older release would misread. The result
  * never becomes false again, and older regions are refused from then on.
@@ -200,19 +203,20 @@ bool regions_is_drained(const struct regions *r);
 bool regions_are_all_upgraded(const struct regions *r);
 /* Returns the regions that have not confirmed this region's proposed table, as a bit mask of
  * indexes into that table. */
-uint32_t regions_pending_ack_mask(const struct regions *r);
+uint32_t regions_get_mask_of_missing_table_acks(const struct regions *r);
 /*
  * Lists the writer ids of the regions that must have a tombstone before it can be dropped: the
  * group's regions in the current and the proposed table. Writes at most 2 * REGIONS_MAX ids to out.
  * A region that has not reported its id yet is listed as 0, and has no records.
  */
-size_t regions_list_tombstone_recipients(const struct regions *r, uint32_t group, uint64_t *out);
+size_t regions_list_writers_that_need_tombstones(const struct regions *r, uint32_t group,
+                                                 uint64_t *out);
 /*
  * True if the record may be accepted. False for a record after the final record of a retired writer
  * id, and while this region has confirmed a proposal to retire that id.
  */
-bool regions_accepts_record(const struct regions *r, uint32_t group, uint64_t origin,
-                            uint64_t number);
+bool regions_may_accept_replication_record(const struct regions *r, uint32_t group, uint64_t origin,
+                                           uint64_t number);
 
 /* ---- which region may write a key ---- */
 
@@ -225,7 +229,7 @@ enum region_access {
     REGION_DRAINED,   /* an operator has stopped this region's writes */
 };
 
-struct region_place {
+struct region_key_placement {
     uint8_t kind; /* enum region_kind; a REGION_LOCAL key is writable, and its other fields are 0 */
     uint8_t may;  /* enum region_access: whether this region may write the key */
     uint32_t group;
@@ -233,20 +237,20 @@ struct region_place {
     struct span home; /* name of the home region; only for REGION_HOME */
 };
 
-struct region_place region_get_key_placement(const struct regions *r, struct span key);
+struct region_key_placement region_get_key_placement(const struct regions *r, struct span key);
 
 /* ---- moving a prefix's home region: the HAND and HOME operations of a record ---- */
 
-struct region_mark { /* a timestamp that orders two changes of a home region */
+struct region_record_stamp { /* a timestamp that orders two changes of a home region */
     uint64_t hlc, origin, number;
 };
 
 /* These apply a home handover (REGION_OP_HAND) or takeover (REGION_OP_HOME) from any region's
  * record. They return ERR_CORRUPT if the operation's body is malformed. */
 enum err regions_apply_home_handover(struct regions *r, struct span body,
-                                     struct region_mark mark) MUST_CHECK;
+                                     struct region_record_stamp mark) MUST_CHECK;
 enum err regions_apply_home_takeover(struct regions *r, struct span body,
-                                     struct region_mark mark) MUST_CHECK;
+                                     struct region_record_stamp mark) MUST_CHECK;
 /* The ways in which the leader or an operator moves a prefix's home region. Stored in the log:
  * never renumber. */
 enum region_move_kind {
@@ -259,7 +263,7 @@ enum region_move_kind {
     REGION_MOVE_OPEN,
     REGION_MOVE_KINDS
 };
-struct region_move {
+struct region_home_move {
     uint8_t kind;
     struct span prefix; /* the key prefix whose home region moves */
     struct span to;     /* the target region of REGION_MOVE_HAND */
@@ -268,36 +272,37 @@ struct region_move {
  * write: REGION_OP_HOME if *home is set, else REGION_OP_HAND. Errors: ERR_REGION_RULE if no rule
  * has the prefix, ERR_REGION_UNKNOWN, ERR_REGION_ELSEWHERE, ERR_REGION_MOVING,
  * ERR_REGION_ABSENT. */
-enum err regions_prepare_home_move(const struct regions *r, const struct region_move *m, bool *home,
-                                   uint32_t *group, struct buf *body) MUST_CHECK;
+enum err regions_prepare_home_move(const struct regions *r, const struct region_home_move *m,
+                                   bool *home, uint32_t *group, struct buf *body) MUST_CHECK;
 /* Finds a step that the leader must propose automatically: REGION_MOVE_TAKE or REGION_MOVE_OPEN.
  * Returns false if there is none. The caller must delay REGION_MOVE_OPEN until every key below the
  * prefix has been replicated. */
-bool regions_find_due_home_move(const struct regions *r, struct region_move *out);
+bool regions_find_due_home_move(const struct regions *r, struct region_home_move *out);
 /* Returns how often the key's home region had moved when the given record was written, as far as
  * the record's writer knew. */
 uint64_t regions_home_move_count_at_record(const struct regions *r, struct span key,
                                            uint64_t origin, uint64_t number);
 
 /* The state of a prefix's home, for status output. */
-struct region_home {
+struct region_home_status {
     struct span region; /* the region that writes below the prefix */
     struct span handed; /* the region that is about to take over, or empty */
     uint64_t turn;
     bool open; /* true once the prefix's existing keys are replicated, so that others may write */
 };
-struct region_home regions_get_home(const struct regions *r, const struct region_rule *rule);
+struct region_home_status regions_get_home_region_status(const struct regions *r,
+                                                         const struct region_prefix_rule *rule);
 
 /* ---- catching up ---- */
 
 /* Records that this region has caught up with the group, and may now write to it. */
-void regions_mark_joined(struct regions *r, uint32_t group);
-bool regions_is_joining(const struct regions *r, uint32_t group);
+void regions_mark_local_region_joined(struct regions *r, uint32_t group);
+bool regions_local_region_is_joining_group(const struct regions *r, uint32_t group);
 
 /* ---- changes ---- */
 
 /* Callbacks and values through which the table code learns about the surrounding state. */
-struct regions_context {
+struct regions_callbacks {
     void *context;
     /* Returns true if keys exist below a prefix that is about to be shared between regions. */
     bool (*has_keys)(void *context, struct span prefix);
@@ -360,22 +365,23 @@ struct region_change {
 void region_change_encode(const struct region_change *c, struct buf *out);
 enum err region_change_decode(struct span bytes, struct arena *arena,
                               struct region_change *out) MUST_CHECK;
-void region_home_move_encode(const struct region_move *m, struct buf *out);
-enum err region_home_move_decode(struct span bytes, struct region_move *out) MUST_CHECK;
+void region_home_move_encode(const struct region_home_move *m, struct buf *out);
+enum err region_home_move_decode(struct span bytes, struct region_home_move *out) MUST_CHECK;
 
 /* Applies a change to the region table. It becomes this region's proposal, or takes effect at once
  * if no other region has to confirm it. Nothing changes on an error: ERR_REGION_NONE (no table),
  * ERR_REGION_THERE, ERR_REGION_UNKNOWN, ERR_REGION_PENDING, ERR_REGION_NAME, ERR_REGION_URLS,
  * ERR_REGION_RULE. */
-enum err regions_apply_change(struct regions *r, const struct region_change *c, struct arena *arena,
-                              const struct regions_context *callbacks) MUST_CHECK;
+enum err regions_apply_table_change(struct regions *r, const struct region_change *c,
+                                    struct arena *arena,
+                                    const struct regions_callbacks *callbacks) MUST_CHECK;
 
 /* Validates adding a region without applying the change, and returns the same error as
- * regions_apply_change. Sets *out to the table that would be proposed. */
-enum err regions_dry_run_add(const struct regions *r, const struct region_change *c,
-                             struct arena *arena, struct region_table *out) MUST_CHECK;
+ * regions_apply_table_change. Sets *out to the table that would be proposed. */
+enum err regions_dry_run_add_region(const struct regions *r, const struct region_change *c,
+                                    struct arena *arena, struct region_table *out) MUST_CHECK;
 /* Validates a REGION_CHANGE_RULE or REGION_CHANGE_UNSHARE without applying it, and returns the same
- * error as regions_apply_change. */
+ * error as regions_apply_table_change. */
 enum err regions_dry_run_prefix_rule_change(const struct regions *r, const struct region_change *c,
                                             struct arena *arena) MUST_CHECK;
 
@@ -399,7 +405,7 @@ bool regions_gossip_decode_tables(struct span message, struct arena *arena,
 enum err regions_last_proposal_rejection(const struct regions *r, struct span *by);
 /* Applies a gossip message from the log. Nothing changes on an error. */
 enum err regions_gossip_apply(struct regions *r, struct span message, struct arena *arena,
-                              const struct regions_context *callbacks) MUST_CHECK;
+                              const struct regions_callbacks *callbacks) MUST_CHECK;
 
 /* ---- checkpoint ---- */
 

@@ -65,8 +65,8 @@ struct draft {
     struct region_table table;
     struct region_info *regions;
     struct region_group *groups;
-    struct region_rule *rules;
-    struct region_ended *ended;
+    struct region_prefix_rule *rules;
+    struct region_retired_writer *ended;
 };
 
 static void *copy(struct arena *arena, const void *items, size_t n, size_t size, size_t more)
@@ -95,7 +95,7 @@ static uint32_t all_regions_mask(const struct region_table *t)
 }
 
 static enum err found_federation(struct regions *r, const struct region_change *c, struct draft *d,
-                                 const struct regions_context *around)
+                                 const struct regions_callbacks *around)
 {
     if (!region_name_is_valid(c->name))
         return ERR_REGION_NAME;
@@ -108,7 +108,7 @@ static enum err found_federation(struct regions *r, const struct region_change *
     d->regions[d->table.n_regions++] =
         (struct region_info){ c->name, r->origin, c->urls, c->n_urls };
     d->groups[d->table.n_groups++] = (struct region_group){ 1, 1 };
-    d->rules[d->table.n_rules++] = (struct region_rule){
+    d->rules[d->table.n_rules++] = (struct region_prefix_rule){
         .prefix = SPAN("confman/"), .kind = REGION_HOME, .group = 1, .founder = c->name
     };
     return ERR_OK;
@@ -119,14 +119,14 @@ static enum err found_federation(struct regions *r, const struct region_change *
 static void inherit_groups(struct draft *d, struct span name)
 {
     const struct region_table *t = &d->table;
-    const struct region_ended *last = NULL;
-    for (const struct region_ended *e = t->ended; e < t->ended + t->n_ended; e++)
+    const struct region_retired_writer *last = NULL;
+    for (const struct region_retired_writer *e = t->ended; e < t->ended + t->n_ended; e++)
         if (span_equal(e->name, name))
             last = e;
     if (!last || last->why == REGION_END_LEFT)
         return;
     for (size_t i = 0; i < t->n_groups; i++)
-        for (const struct region_ended *e = t->ended; e <= last; e++)
+        for (const struct region_retired_writer *e = t->ended; e <= last; e++)
             if (e->group == t->groups[i].id &&
                 writer_ids_are_of_same_region(e->origin, last->origin))
                 d->groups[i].regions |= UINT32_C(1) << t->n_regions;
@@ -138,7 +138,7 @@ static enum err add_region(const struct regions *r, const struct region_change *
     struct region_table *t = &d->table;
     if (!region_name_is_valid(c->name))
         return ERR_REGION_NAME;
-    if (region_find(t, c->name) >= 0)
+    if (region_find_index_by_name(t, c->name) >= 0)
         return ERR_REGION_THERE;
     if (!c->n_urls)
         return ERR_REGION_URLS;
@@ -156,8 +156,8 @@ static enum err rejoin(const struct regions *r, struct draft *d)
 {
     struct region_table *t = &d->table;
     struct span self = name_of(&r->self);
-    int was = region_find(&r->former.table, self);
-    if (!regions_removal_reason(r) || was < 0)
+    int was = region_find_index_by_name(&r->former.table, self);
+    if (!regions_local_region_removal_reason(r) || was < 0)
         return ERR_REGION_THERE;
     if (t->n_regions == REGIONS_MAX)
         return ERR_REGION_LIMIT;
@@ -179,7 +179,7 @@ static uint32_t mask_without(uint32_t regions, int at)
     return (regions & below) | (regions >> 1 & ~below);
 }
 
-static enum err end_origin(struct draft *d, int at, enum region_end why)
+static enum err end_origin(struct draft *d, int at, enum writer_retirement_reason why)
 {
     struct region_table *t = &d->table;
     for (size_t i = 0; i < t->n_groups; i++) {
@@ -187,12 +187,12 @@ static enum err end_origin(struct draft *d, int at, enum region_end why)
             continue;
         if (t->n_ended == REGION_ENDED_MAX)
             return ERR_REGION_LIMIT;
-        d->ended[t->n_ended++] = (struct region_ended){ .origin = t->regions[at].origin,
-                                                        .group = d->groups[i].id,
-                                                        .last = REGION_LAST_OPEN,
-                                                        .name = t->regions[at].name,
-                                                        .why = (uint8_t)why,
-                                                        .epoch = t->epoch };
+        d->ended[t->n_ended++] = (struct region_retired_writer){ .origin = t->regions[at].origin,
+                                                                 .group = d->groups[i].id,
+                                                                 .last = REGION_LAST_OPEN,
+                                                                 .name = t->regions[at].name,
+                                                                 .why = (uint8_t)why,
+                                                                 .epoch = t->epoch };
     }
     return ERR_OK;
 }
@@ -208,10 +208,11 @@ static uint64_t last_failure(const struct region_table *t, struct span name)
 
 /* Returns a table version from which on all failures are known to be later than the rule's change.
  * If the copy was handed over before, then another region has failed since that change. */
-static uint64_t epoch_after_change(const struct region_table *t, const struct region_rule *rule)
+static uint64_t epoch_after_change(const struct region_table *t,
+                                   const struct region_prefix_rule *rule)
 {
     for (size_t i = t->n_ended; span_equal(rule->heir, rule->founder) && i-- > 0;) {
-        const struct region_ended *e = &t->ended[i];
+        const struct region_retired_writer *e = &t->ended[i];
         if (e->group == rule->previous_group && e->why != REGION_END_RESTAMPED &&
             !span_equal(e->name, rule->founder))
             return e->epoch;
@@ -223,14 +224,15 @@ static uint64_t epoch_after_change(const struct region_table *t, const struct re
  * lists, it takes the one whose last failure is the oldest, which must be before the table version
  * `before`. If any of them has not failed since the rule changed, then neither has that one. */
 static struct span choose_heir(const struct regions *r, const struct region_table *t,
-                               const struct region_rule *rule, uint64_t before)
+                               const struct region_prefix_rule *rule, uint64_t before)
 {
     struct span best = rule->heir;
     for (size_t i = 0; r->restore_rules && rule->heir.len && i < t->n_regions; i++) {
         struct span name = t->regions[i].name;
         uint64_t failed = last_failure(t, name);
-        if (!span_equal(name, rule->founder) && region_in_group(t, name, rule->group) &&
-            region_in_group(t, name, rule->previous_group) &&
+        if (!span_equal(name, rule->founder) &&
+            region_is_in_replication_group(t, name, rule->group) &&
+            region_is_in_replication_group(t, name, rule->previous_group) &&
             (failed < before || (failed == before && span_equal(name, rule->heir)))) {
             best = name;
             before = failed;
@@ -244,32 +246,32 @@ static struct span choose_heir(const struct regions *r, const struct region_tabl
  * (`heir`) takes over. A pending rule change that `name` started is cancelled. */
 static void replace_founder(const struct regions *r, struct draft *d, struct span name)
 {
-    for (struct region_rule *rule = d->rules; rule < d->rules + d->table.n_rules; rule++)
+    for (struct region_prefix_rule *rule = d->rules; rule < d->rules + d->table.n_rules; rule++)
         if (rule->heir.len && span_equal(rule->founder, name))
             rule->founder = rule->heir = choose_heir(r, &d->table, rule, UINT64_MAX);
     if (span_equal(d->table.target.founder, name))
-        d->table.target = (struct region_rule){ 0 };
+        d->table.target = (struct region_prefix_rule){ 0 };
 }
 
 static enum err remove_region(const struct regions *r, const struct region_change *c,
                               struct span name, struct draft *d)
 {
     struct region_table *t = &d->table;
-    int at = region_find(t, name);
+    int at = region_find_index_by_name(t, name);
     bool self = span_equal(name, name_of(&r->self)), expel = c->kind == REGION_CHANGE_EXPEL;
     if (at < 0)
         return ERR_REGION_UNKNOWN;
     if (self && (!r->drained || c->n_names || t->n_regions == 1))
         return ERR_REGION_SELF;
     for (size_t i = 0; i < t->n_rules && !c->force && !expel; i++) {
-        struct region_home home = regions_get_home(r, &t->rules[i]);
+        struct region_home_status home = regions_get_home_region_status(r, &t->rules[i]);
         if (t->rules[i].kind == REGION_HOME &&
             (span_equal(home.region, name) || span_equal(home.handed, name)))
             return ERR_REGION_HOME;
     }
     /* Refuse to remove a prefix's last copy. Until all regions are upgraded, only the leader checks
      * this, because older members would apply the command without the check. */
-    if (t->upgraded && !c->force && region_find_prefix_without_replica(t, UINT32_C(1) << at, 0))
+    if (t->upgraded && !c->force && region_find_prefix_losing_last_replica(t, UINT32_C(1) << at, 0))
         return ERR_REGION_LAST_COPY;
     replace_founder(r, d, name);
     enum err err = end_origin(d, at,
@@ -295,11 +297,11 @@ static enum err remove_regions(const struct regions *r, const struct region_chan
     /* If a removed region is in the middle of rejoining, cancel that by retiring its writer id. The
      * region may have failed again, and if it is alive it will retry. */
     if (returning.len && was->n_ended < REGION_ENDED_MAX) {
-        d->ended[d->table.n_ended++] = (struct region_ended){ .origin = r->proposer,
-                                                              .group = 1,
-                                                              .name = returning,
-                                                              .why = REGION_END_EXPELLED,
-                                                              .epoch = d->table.epoch };
+        d->ended[d->table.n_ended++] = (struct region_retired_writer){ .origin = r->proposer,
+                                                                       .group = 1,
+                                                                       .name = returning,
+                                                                       .why = REGION_END_EXPELLED,
+                                                                       .epoch = d->table.epoch };
         if (span_equal(c->name, returning))
             return ERR_OK;
     }
@@ -308,7 +310,8 @@ static enum err remove_regions(const struct regions *r, const struct region_chan
         err = remove_region(r, c, c->names[i], d);
     if (err || c->force || span_equal(c->name, name_of(&r->self)))
         return err;
-    size_t weight = 2 * d->table.n_regions + (region_find(&d->table, was->regions[0].name) >= 0);
+    size_t weight =
+        2 * d->table.n_regions + (region_find_index_by_name(&d->table, was->regions[0].name) >= 0);
     return weight > was->n_regions ? ERR_OK : ERR_REGION_MINORITY;
 }
 
@@ -317,11 +320,11 @@ static enum err remove_regions(const struct regions *r, const struct region_chan
  * keys may be outdated. */
 static void hand_over_copies(const struct regions *r, struct draft *d)
 {
-    for (struct region_rule *rule = d->rules; rule < d->rules + d->table.n_rules; rule++) {
+    for (struct region_prefix_rule *rule = d->rules; rule < d->rules + d->table.n_rules; rule++) {
         if (!region_must_send_initial_sync(r, rule))
             continue;
         struct span heir = choose_heir(r, &d->table, rule, epoch_after_change(&d->table, rule));
-        if (region_in_group(&d->table, heir, rule->group))
+        if (region_is_in_replication_group(&d->table, heir, rule->group))
             rule->founder = rule->heir = heir;
         else if (r->restore_rules && heir.len)
             rule->heir = rule->founder; /* see region_copy_is_doubtful */
@@ -331,7 +334,7 @@ static void hand_over_copies(const struct regions *r, struct draft *d)
 static enum err renew(const struct regions *r, const struct region_change *c, struct draft *d,
                       int64_t now_ms)
 {
-    int at = region_find(&d->table, name_of(&r->self));
+    int at = region_find_index_by_name(&d->table, name_of(&r->self));
     if (!r->renewing || r->reissuing)
         return ERR_REGION_THERE;
     if (c->force && r->renewing != REGION_END_RESTAMPED)
@@ -345,11 +348,11 @@ static enum err renew(const struct regions *r, const struct region_change *c, st
  * that record, resets its number to "unknown", so that the regions determine it again. This is
  * needed when the only region that had the last records has lost them or left. */
 static enum err reopen_ended_origins(const struct regions *r, struct draft *d,
-                                     const struct regions_context *around)
+                                     const struct regions_callbacks *around)
 {
     enum err err = ERR_REGION_THERE;
-    for (struct region_ended *e = d->ended; e < d->ended + d->table.n_ended; e++)
-        if (region_in_group(&d->table, name_of(&r->self), e->group) &&
+    for (struct region_retired_writer *e = d->ended; e < d->ended + d->table.n_ended; e++)
+        if (region_is_in_replication_group(&d->table, name_of(&r->self), e->group) &&
             around->last(around->context, e->group, e->origin) < e->last) {
             e->last = REGION_LAST_OPEN;
             err = ERR_OK;
@@ -380,7 +383,7 @@ static enum err named_regions(const struct region_table *t, const struct region_
 {
     *mask = c->n_names ? 0 : all_regions_mask(t);
     for (size_t i = 0; i < c->n_names; i++) {
-        int at = region_find(t, c->names[i]);
+        int at = region_find_index_by_name(t, c->names[i]);
         if (at < 0)
             return ERR_REGION_UNKNOWN;
         *mask |= UINT32_C(1) << at;
@@ -393,7 +396,7 @@ static enum err named_regions(const struct region_table *t, const struct region_
 static bool awaits_removed_region(const struct region_table *t, uint32_t group)
 {
     for (size_t i = 0; t->upgraded && group > 1 && i < t->n_ended; i++)
-        if (t->ended[i].group == group && region_find(t, t->ended[i].name) < 0)
+        if (t->ended[i].group == group && region_find_index_by_name(t, t->ended[i].name) < 0)
             return true;
     return false;
 }
@@ -407,7 +410,7 @@ static enum err find_or_add_group(const struct regions *r, const struct region_c
     enum err err = named_regions(t, c, &regions);
     if (err)
         return err;
-    if (!(regions >> region_find(t, name_of(&r->self)) & 1))
+    if (!(regions >> region_find_index_by_name(t, name_of(&r->self)) & 1))
         return ERR_REGION_ABSENT;
     for (size_t i = 0; i < t->n_groups; i++) {
         *id = last = d->groups[i].id;
@@ -424,7 +427,7 @@ static enum err find_or_add_group(const struct regions *r, const struct region_c
 
 /* ---- changing the rule of a shared prefix: see reshare.c ---- */
 
-static bool is_alone_in_group(const struct region_table *t, const struct region_rule *rule)
+static bool is_alone_in_group(const struct region_table *t, const struct region_prefix_rule *rule)
 {
     for (size_t i = 0; i < t->n_rules; i++)
         if (t->rules[i].group == rule->group && &t->rules[i] != rule)
@@ -432,7 +435,8 @@ static bool is_alone_in_group(const struct region_table *t, const struct region_
     return true;
 }
 
-static enum err check_changeable(const struct region_table *t, const struct region_rule *rule)
+static enum err check_changeable(const struct region_table *t,
+                                 const struct region_prefix_rule *rule)
 {
     if (!rule)
         return ERR_REGION_RULE;
@@ -445,21 +449,22 @@ static enum err check_changeable(const struct region_table *t, const struct regi
 
 /* Sets the pending rule that will replace `rule`. This region will replicate the prefix under the
  * new rule, so it must have a complete copy. */
-static enum err set_target(const struct regions *r, struct draft *d, const struct region_rule *rule,
-                           struct region_rule target)
+static enum err set_target(const struct regions *r, struct draft *d,
+                           const struct region_prefix_rule *rule, struct region_prefix_rule target)
 {
     target.founder = name_of(&r->self);
     if (region_group_find(&d->table, rule->group)->regions &&
-        !region_in_group(&d->table, target.founder, rule->group))
+        !region_is_in_replication_group(&d->table, target.founder, rule->group))
         return ERR_REGION_ABSENT;
-    if (!region_is_initial_sync_done(r, rule) || regions_is_joining(r, rule->group))
+    if (!region_is_initial_sync_done(r, rule) ||
+        regions_local_region_is_joining_group(r, rule->group))
         return ERR_REGION_JOINING;
     d->table.target = target;
     return ERR_OK;
 }
 
 static bool only_adds_regions(const struct region_table *t, const struct region_change *c,
-                              const struct region_rule *rule)
+                              const struct region_prefix_rule *rule)
 {
     uint32_t was = region_group_find(t, rule->group)->regions, regions;
     return c->rule_kind == rule->kind && named_regions(t, c, &regions) == ERR_OK &&
@@ -469,7 +474,7 @@ static bool only_adds_regions(const struct region_table *t, const struct region_
 bool region_change_extends_previous_group(const struct region_table *t,
                                           const struct region_change *c)
 {
-    const struct region_rule *rule =
+    const struct region_prefix_rule *rule =
         c->kind == REGION_CHANGE_RULE && c->n_names ? region_get_prefix_rule(t, c->prefix) : NULL;
     for (size_t i = 0; rule && i < t->n_rules; i++)
         if (t->rules[i].previous_group == rule->group)
@@ -481,16 +486,17 @@ bool region_table_adds_empty_holder(const struct regions *r, const struct region
 {
     const struct region_table *t = &r->now.table;
     for (size_t i = 0; r->restore_rules && i < t->n_rules; i++) {
-        const struct region_rule *rule = &t->rules[i];
-        if (!rule->previous_group || !region_in_group(t, name_of(&r->self), rule->group) ||
+        const struct region_prefix_rule *rule = &t->rules[i];
+        if (!rule->previous_group ||
+            !region_is_in_replication_group(t, name_of(&r->self), rule->group) ||
             region_is_initial_sync_done(r, rule))
             continue;
         for (const struct region_info *x = next->regions; x < next->regions + next->n_regions;
              x++) {
-            bool rejoins = x->origin && region_find(t, x->name) < 0;
-            if (!rejoins && !region_in_group(t, x->name, rule->group) &&
-                region_in_group(next, x->name, rule->group) &&
-                region_in_group(next, x->name, rule->previous_group))
+            bool rejoins = x->origin && region_find_index_by_name(t, x->name) < 0;
+            if (!rejoins && !region_is_in_replication_group(t, x->name, rule->group) &&
+                region_is_in_replication_group(next, x->name, rule->group) &&
+                region_is_in_replication_group(next, x->name, rule->previous_group))
                 return true;
         }
     }
@@ -498,11 +504,11 @@ bool region_table_adds_empty_holder(const struct regions *r, const struct region
 }
 
 static enum err change_rule(const struct regions *r, const struct region_change *c, struct draft *d,
-                            const struct region_rule *rule)
+                            const struct region_prefix_rule *rule)
 {
     struct region_table *t = &d->table;
     struct region_group *was = d->groups + (region_group_find(t, rule->group) - t->groups);
-    struct region_rule target = *rule;
+    struct region_prefix_rule target = *rule;
     bool same_policy = c->rule_kind == rule->kind;
     uint32_t regions;
     enum err err = check_changeable(t, rule);
@@ -528,16 +534,17 @@ static enum err change_rule(const struct regions *r, const struct region_change 
 
 static enum err unshare(const struct regions *r, const struct region_change *c, struct draft *d)
 {
-    const struct region_rule *rule = region_get_prefix_rule(&d->table, c->prefix);
+    const struct region_prefix_rule *rule = region_get_prefix_rule(&d->table, c->prefix);
     enum err err = check_changeable(&d->table, rule);
     return err ? err
-               : set_target(r, d, rule, (struct region_rule){ .prefix = rule->prefix, .group = 1 });
+               : set_target(r, d, rule,
+                            (struct region_prefix_rule){ .prefix = rule->prefix, .group = 1 });
 }
 
 static enum err switch_to_target(const struct region_change *c, struct draft *d)
 {
     struct region_table *t = &d->table;
-    struct region_rule target = t->target;
+    struct region_prefix_rule target = t->target;
     if (!target.prefix.len)
         return ERR_REGION_NOTHING;
     size_t at = (size_t)(region_get_prefix_rule(t, target.prefix) - t->rules);
@@ -545,13 +552,14 @@ static enum err switch_to_target(const struct region_change *c, struct draft *d)
     target.previous_group = t->rules[at].group;
     target.heir = SPAN_NONE;
     for (const struct region_info *x = t->regions; x < t->regions + t->n_regions; x++)
-        if (!span_equal(x->name, target.founder) && region_in_group(t, x->name, target.group) &&
-            region_in_group(t, x->name, t->rules[at].group))
+        if (!span_equal(x->name, target.founder) &&
+            region_is_in_replication_group(t, x->name, target.group) &&
+            region_is_in_replication_group(t, x->name, t->rules[at].group))
             target.heir = x->name;
     d->rules[at] = target;
     if (target.kind == REGION_LOCAL)
         memmove(d->rules + at, d->rules + at + 1, (--t->n_rules - at) * sizeof(*d->rules));
-    t->target = (struct region_rule){ 0 };
+    t->target = (struct region_prefix_rule){ 0 };
     return ERR_OK;
 }
 
@@ -591,19 +599,19 @@ static enum err add_rule(const struct regions *r, const struct region_change *c,
     if (err)
         return err;
     memmove(d->rules + at + 1, d->rules + at, (t->n_rules++ - at) * sizeof(*d->rules));
-    d->rules[at] = (struct region_rule){ .prefix = c->prefix,
-                                         .kind = c->rule_kind,
-                                         .group = id,
-                                         .founder = name_of(&r->self),
-                                         .type = c->rule_type,
-                                         .webhook = c->webhook,
-                                         .since = t->cut };
+    d->rules[at] = (struct region_prefix_rule){ .prefix = c->prefix,
+                                                .kind = c->rule_kind,
+                                                .group = id,
+                                                .founder = name_of(&r->self),
+                                                .type = c->rule_type,
+                                                .webhook = c->webhook,
+                                                .since = t->cut };
     return ERR_OK;
 }
 
 static enum err urls(const struct region_change *c, struct draft *d)
 {
-    int at = region_find(&d->table, c->name);
+    int at = region_find_index_by_name(&d->table, c->name);
     if (at < 0)
         return ERR_REGION_UNKNOWN;
     if (!c->n_urls)
@@ -614,7 +622,7 @@ static enum err urls(const struct region_change *c, struct draft *d)
 }
 
 static enum err build_draft(struct regions *r, const struct region_change *c, struct draft *d,
-                            const struct regions_context *around)
+                            const struct regions_callbacks *around)
 {
     switch ((enum region_change_kind)c->kind) {
     case REGION_CHANGE_FOUND:
@@ -643,7 +651,7 @@ static enum err build_draft(struct regions *r, const struct region_change *c, st
     case REGION_CHANGE_SWITCH:
         return switch_to_target(c, d);
     case REGION_CHANGE_WITHDRAW:
-        d->table.target = (struct region_rule){ 0 };
+        d->table.target = (struct region_prefix_rule){ 0 };
         return ERR_OK;
     case REGION_CHANGE_KINDS:
     default:
@@ -659,10 +667,10 @@ static bool replaces_proposal(const struct regions *r, const struct region_table
     return r->proposer == r->origin || region_find_retired_writer_id(t, 0, r->proposer);
 }
 
-enum err regions_dry_run_add(const struct regions *r, const struct region_change *c,
-                             struct arena *arena, struct region_table *out)
+enum err regions_dry_run_add_region(const struct regions *r, const struct region_change *c,
+                                    struct arena *arena, struct region_table *out)
 {
-    if (regions_removal_reason(r))
+    if (regions_local_region_removal_reason(r))
         return ERR_REGION_ABSENT;
     if (r->next.table.epoch)
         return ERR_REGION_PENDING;
@@ -677,7 +685,7 @@ enum err regions_dry_run_prefix_rule_change(const struct regions *r, const struc
 {
     CHECK(r->now.table.epoch &&
           (c->kind == REGION_CHANGE_RULE || c->kind == REGION_CHANGE_UNSHARE));
-    if (regions_removal_reason(r))
+    if (regions_local_region_removal_reason(r))
         return ERR_REGION_ABSENT;
     if (r->next.table.epoch)
         return ERR_REGION_PENDING;
@@ -685,8 +693,8 @@ enum err regions_dry_run_prefix_rule_change(const struct regions *r, const struc
     return c->kind == REGION_CHANGE_RULE ? add_rule(r, c, &d) : unshare(r, c, &d);
 }
 
-enum err regions_apply_change(struct regions *r, const struct region_change *c, struct arena *arena,
-                              const struct regions_context *around)
+enum err regions_apply_table_change(struct regions *r, const struct region_change *c,
+                                    struct arena *arena, const struct regions_callbacks *around)
 {
     bool founds = c->kind == REGION_CHANGE_FOUND;
     if (c->kind == REGION_CHANGE_WITHDRAW &&
@@ -696,7 +704,7 @@ enum err regions_apply_change(struct regions *r, const struct region_change *c, 
         return ERR_REGION_NONE;
     if (r->now.table.epoch && founds)
         return ERR_REGION_THERE;
-    if (regions_removal_reason(r) && c->kind != REGION_CHANGE_REJOIN)
+    if (regions_local_region_removal_reason(r) && c->kind != REGION_CHANGE_REJOIN)
         return ERR_REGION_ABSENT;
     if (r->next.table.epoch && c->kind != REGION_CHANGE_REMOVE && c->kind != REGION_CHANGE_EXPEL)
         return ERR_REGION_PENDING;

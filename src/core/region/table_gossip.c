@@ -13,7 +13,7 @@ struct gossip {
     struct span from, to;
     struct region_table now, next;
     uint64_t proposer, serial;
-    struct tail *lasts;
+    struct history_position *lasts;
     uint64_t proof;
     uint8_t auth;
     uint64_t refused, refused_serial;
@@ -86,7 +86,7 @@ static bool read_tail(struct span *s, struct arena *arena, struct gossip *w)
 {
     struct span why;
     bool good = span_u64(s, &w->proposer) && span_varint(s, &w->serial);
-    w->lasts = ARENA_ARRAY(arena, struct tail, w->next.n_ended);
+    w->lasts = ARENA_ARRAY(arena, struct history_position, w->next.n_ended);
     for (size_t i = 0; i < w->next.n_ended && good; i++)
         good = span_varint(s, &w->lasts[i].number) && span_u64(s, &w->lasts[i].chain);
     good = good && span_u64(s, &w->proof) && span_u8(s, &w->auth) && span_u64(s, &w->refused) &&
@@ -151,7 +151,7 @@ static bool same_table(const struct region_table *a, const struct region_table *
 
 static bool was_removed(const struct region_table *t, uint64_t origin)
 {
-    const struct region_ended *e = region_find_retired_writer_id(t, 0, origin);
+    const struct region_retired_writer *e = region_find_retired_writer_id(t, 0, origin);
     return e && e->why <= REGION_END_EXPELLED;
 }
 
@@ -166,7 +166,7 @@ static enum err check_addressing(const struct regions *r, const struct gossip *w
         return ERR_REGION_FOREIGN;
     if (!regions_current_table(r))
         return ERR_OK;
-    int at = region_find(&w->now, w->to);
+    int at = region_find_index_by_name(&w->now, w->to);
     if (at >= 0 && w->now.epoch > r->now.table.epoch &&
         !writer_ids_are_of_same_region(w->now.regions[at].origin, r->origin))
         return ERR_REGION_FOREIGN; /* another cluster now uses this region's name */
@@ -182,7 +182,8 @@ static enum err check_addressing(const struct regions *r, const struct gossip *w
 static bool has_confirmable_proposal(const struct regions *r, const struct gossip *w)
 {
     uint64_t epoch = r ? r->now.table.epoch : 0;
-    return w->next.epoch && w->proposer == w->origin && region_find(&w->next, w->to) >= 0 &&
+    return w->next.epoch && w->proposer == w->origin &&
+           region_find_index_by_name(&w->next, w->to) >= 0 &&
            (epoch ? w->next.epoch == epoch + 1 : true) &&
            !(r && r->refused == w->proposer && r->refused_serial == w->serial);
 }
@@ -197,7 +198,7 @@ static bool expels_sender(const struct regions *r, const struct gossip *w)
 /* True if this region is trying to rejoin, and the sender has a proposal with higher priority. */
 static bool rejoin_must_yield(const struct regions *r, const struct gossip *w)
 {
-    return regions_removal_reason(r) && w->next.epoch == r->next.table.epoch &&
+    return regions_local_region_removal_reason(r) && w->next.epoch == r->next.table.epoch &&
            (w->next.n_regions < w->now.n_regions ||
             (region_find_by_writer_id(&w->now, w->proposer) < 0 && w->proposer < r->origin));
 }
@@ -212,13 +213,13 @@ static bool sender_has_priority(const struct regions *r, const struct gossip *w)
     bool first = theirs != ours ? theirs < ours : w->origin < r->origin;
     /* The sender's proposal also wins if the sender is a removed region that wants to rejoin. It
      * could not confirm our proposed table, which omits it. */
-    return first ||
-           (ours == now && region_find(&r->now.table, w->from) < 0 && !regions_removal_reason(r));
+    return first || (ours == now && region_find_index_by_name(&r->now.table, w->from) < 0 &&
+                     !regions_local_region_removal_reason(r));
 }
 
 static enum step evaluate_as_proposer(const struct regions *r, const struct gossip *w)
 {
-    int at = region_find(&r->next.table, w->from);
+    int at = region_find_index_by_name(&r->next.table, w->from);
     if (w->next.epoch && w->proposer == r->origin && w->serial == r->serial) {
         uint64_t origin = at >= 0 ? r->next.table.regions[at].origin : UINT64_MAX;
         return at >= 0 &&
@@ -314,7 +315,7 @@ enum err regions_gossip_validate(const struct regions *r, struct span word, stru
 
 static void drop_next(struct regions *r)
 {
-    region_table_copy_clear(&r->next);
+    region_owned_table_clear(&r->next);
     r->lasts.n = r->reports.n = 0;
     r->confirmed = 0;
     if (!r->now.table.epoch)
@@ -322,15 +323,15 @@ static void drop_next(struct regions *r)
 }
 
 /* Records this region's last applied record of each writer id that the proposed table retires. */
-static void record_last_positions(struct regions *r, const struct regions_context *around)
+static void record_last_positions(struct regions *r, const struct regions_callbacks *around)
 {
     r->lasts.n = r->reports.n = 0;
     for (size_t i = 0; i < r->next.table.n_ended; i++) {
-        const struct region_ended *e = &r->next.table.ended[i];
-        struct tail last = { e->last, e->chain };
+        const struct region_retired_writer *e = &r->next.table.ended[i];
+        struct history_position last = { e->last, e->chain };
         if (e->last == REGION_LAST_OPEN)
-            last = (struct tail){ around->last(around->context, e->group, e->origin),
-                                  around->chain(around->context, e->group, e->origin) };
+            last = (struct history_position){ around->last(around->context, e->group, e->origin),
+                                              around->chain(around->context, e->group, e->origin) };
         VEC_PUSH(&r->lasts, r->alloc, last);
     }
 }
@@ -338,11 +339,11 @@ static void record_last_positions(struct regions *r, const struct regions_contex
 /* Returns why this region cannot confirm the proposal, or ERR_OK. For example, a newly shared
  * prefix must not have local keys here, since the other regions would never receive them. */
 static enum err refusal_reason(const struct regions *r, const struct gossip *w,
-                               const struct regions_context *around)
+                               const struct regions_callbacks *around)
 {
     for (size_t i = 0; i < w->next.n_rules; i++) {
-        const struct region_rule *rule = &w->next.rules[i];
-        const struct region_rule *had = region_find_prefix_rule_for_key(r, rule->prefix);
+        const struct region_prefix_rule *rule = &w->next.rules[i];
+        const struct region_prefix_rule *had = region_find_prefix_rule_for_key(r, rule->prefix);
         if ((!had || !span_equal(had->prefix, rule->prefix)) && !span_equal(rule->founder, w->to) &&
             around->has_keys(around->context, rule->prefix))
             return ERR_REGION_KEYS;
@@ -353,7 +354,7 @@ static enum err refusal_reason(const struct regions *r, const struct gossip *w,
         return ERR_REGION_AUTH;
     if (!r->now.table.epoch && w->proof && r->proof && w->proof != r->proof)
         return ERR_REGION_SEAL;
-    int named = region_find(&w->next, w->to);
+    int named = region_find_index_by_name(&w->next, w->to);
     if (!r->now.table.epoch && w->next.regions[named].origin)
         /* We have no table, but the sender takes us for an existing region. */
         return ERR_REGION_FOREIGN;
@@ -362,7 +363,7 @@ static enum err refusal_reason(const struct regions *r, const struct gossip *w,
 }
 
 static void confirm_proposal(struct regions *r, const struct gossip *w,
-                             const struct regions_context *around)
+                             const struct regions_callbacks *around)
 {
     drop_next(r);
     r->version++;
@@ -380,7 +381,7 @@ static void confirm_proposal(struct regions *r, const struct gossip *w,
         r->refused_why = why;
         return;
     }
-    region_table_copy_set(&r->next, r->alloc, &w->next);
+    region_owned_table_assign(&r->next, r->alloc, &w->next);
     r->refused = 0;
     r->proposer = w->proposer;
     r->serial = w->serial;
@@ -398,17 +399,18 @@ static bool proposes_new_origin(const struct regions *r)
 
 bool region_new_writer_id_is_confirmed(const struct regions *r)
 {
-    return proposes_new_origin(r) && !regions_pending_ack_mask(r);
+    return proposes_new_origin(r) && !regions_get_mask_of_missing_table_acks(r);
 }
 
 /* Completes the proposed table with what the confirming regions reported: the final records of
  * retired writer ids, and the ids of new regions. */
-static struct region_ended *fill_in_proposal(const struct regions *r, struct arena *arena,
-                                             struct region_table *t)
+static struct region_retired_writer *fill_in_proposal(const struct regions *r, struct arena *arena,
+                                                      struct region_table *t)
 {
     *t = r->next.table;
     struct region_info *regions = ARENA_ARRAY(arena, struct region_info, t->n_regions);
-    struct region_ended *ended = ARENA_ARRAY(arena, struct region_ended, t->n_ended);
+    struct region_retired_writer *ended =
+        ARENA_ARRAY(arena, struct region_retired_writer, t->n_ended);
     for (size_t i = 0; i < t->n_regions; i++) {
         regions[i] = t->regions[i];
         if (!regions[i].origin)
@@ -430,19 +432,19 @@ static struct region_ended *fill_in_proposal(const struct regions *r, struct are
 static void activate_if_confirmed(struct regions *r, struct arena *arena, int64_t now_ms)
 {
     struct region_table t;
-    if (regions_pending_ack_mask(r) || proposes_new_origin(r))
+    if (regions_get_mask_of_missing_table_acks(r) || proposes_new_origin(r))
         return;
     fill_in_proposal(r, arena, &t);
     region_table_activate(r, &t, now_ms);
 }
 
-void region_activate_new_writer_id(struct regions *r, const struct ending *endings,
+void region_activate_new_writer_id(struct regions *r, const struct writer_final_position *endings,
                                    struct arena *arena)
 {
     struct region_table t;
-    struct region_ended *ended = fill_in_proposal(r, arena, &t);
-    for (struct region_ended *e = ended; e < ended + t.n_ended; e++) {
-        const struct ending *end = &endings[e->group];
+    struct region_retired_writer *ended = fill_in_proposal(r, arena, &t);
+    for (struct region_retired_writer *e = ended; e < ended + t.n_ended; e++) {
+        const struct writer_final_position *end = &endings[e->group];
         if (e->origin != r->origin)
             continue;
         e->last = end->last.number;
@@ -451,7 +453,7 @@ void region_activate_new_writer_id(struct regions *r, const struct ending *endin
         e->common_chain = end->common.chain;
         e->rewinds = end->rewinds;
     }
-    r->origin = t.regions[region_find(&t, name_of(&r->self))].origin;
+    r->origin = t.regions[region_find_index_by_name(&t, name_of(&r->self))].origin;
     r->reissuing = true;
     region_table_activate(r, &t, 0);
 }
@@ -459,11 +461,11 @@ void region_activate_new_writer_id(struct regions *r, const struct ending *endin
 static void count_confirmation(struct regions *r, const struct gossip *w, struct arena *arena,
                                int64_t now_ms)
 {
-    int at = region_find(&r->next.table, w->from);
+    int at = region_find_index_by_name(&r->next.table, w->from);
     r->origins[at] = w->origin;
     for (size_t i = 0; i < r->lasts.n && i < w->next.n_ended; i++) {
-        const struct region_ended *e = &r->next.table.ended[i];
-        struct tail *last = &r->lasts.items[i];
+        const struct region_retired_writer *e = &r->next.table.ended[i];
+        struct history_position *last = &r->lasts.items[i];
         if (w->lasts[i].number > last->number)
             *last = w->lasts[i];
         if (e->origin == r->origin)
@@ -484,7 +486,7 @@ static void refused(struct regions *r, const struct gossip *w)
 }
 
 static void apply_step(struct regions *r, const struct gossip *w, enum step step,
-                       struct arena *arena, const struct regions_context *around)
+                       struct arena *arena, const struct regions_callbacks *around)
 {
     switch (step) {
     case STEP_ADOPT:
@@ -513,7 +515,7 @@ static void apply_step(struct regions *r, const struct gossip *w, enum step step
 }
 
 enum err regions_gossip_apply(struct regions *r, struct span word, struct arena *arena,
-                              const struct regions_context *around)
+                              const struct regions_callbacks *around)
 {
     struct gossip w = { 0 };
     enum step step;
@@ -530,9 +532,9 @@ enum err regions_gossip_apply(struct regions *r, struct span word, struct arena 
 }
 
 void region_table_propose(struct regions *r, const struct region_table *t, struct arena *arena,
-                          const struct regions_context *around)
+                          const struct regions_callbacks *around)
 {
-    region_table_copy_set(&r->next, r->alloc, t);
+    region_owned_table_assign(&r->next, r->alloc, t);
     r->version++;
     r->proposer = r->origin;
     r->serial = r->version;

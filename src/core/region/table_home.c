@@ -8,7 +8,7 @@
 #include "core/keys/keys.h"
 
 /* Rules are never nested, so only the last rule that sorts at or before the key can match. */
-static const struct region_rule *rule_in(const struct region_table *t, struct span key)
+static const struct region_prefix_rule *rule_in(const struct region_table *t, struct span key)
 {
     size_t low = 0, high = t ? t->n_rules : 0;
     while (low < high) { /* count the prefixes that sort at or before the key */
@@ -21,12 +21,13 @@ static const struct region_rule *rule_in(const struct region_table *t, struct sp
     return low && span_starts(key, t->rules[low - 1].prefix) ? &t->rules[low - 1] : NULL;
 }
 
-const struct region_rule *region_find_prefix_rule_for_key(const struct regions *r, struct span key)
+const struct region_prefix_rule *region_find_prefix_rule_for_key(const struct regions *r,
+                                                                 struct span key)
 {
     return rule_in(regions_current_table(r), key);
 }
 
-struct home *region_find_home_of_prefix(const struct regions *r, struct span prefix)
+struct prefix_home *region_find_home_of_prefix(const struct regions *r, struct span prefix)
 {
     for (size_t i = 0; i < r->homes.n; i++)
         if (span_equal(home_prefix(&r->homes.items[i]), prefix))
@@ -36,7 +37,7 @@ struct home *region_find_home_of_prefix(const struct regions *r, struct span pre
 
 /* Returns the latest home generation in which the writer `origin` was the prefix's home, as of the
  * given record. The generation is a counter that increases with each move of the home region. */
-static uint64_t generation_at(const struct regions *r, const struct home *h, uint64_t origin,
+static uint64_t generation_at(const struct regions *r, const struct prefix_home *h, uint64_t origin,
                               uint64_t number)
 {
     uint64_t turn = 0;
@@ -49,38 +50,39 @@ static uint64_t generation_at(const struct regions *r, const struct home *h, uin
     return turn;
 }
 
-bool region_is_initial_sync_done(const struct regions *r, const struct region_rule *rule)
+bool region_is_initial_sync_done(const struct regions *r, const struct region_prefix_rule *rule)
 {
-    const struct home *h = region_find_home_of_prefix(r, rule->prefix);
+    const struct prefix_home *h = region_find_home_of_prefix(r, rule->prefix);
     for (size_t i = 0; h && i < r->turns.n; i++)
         if (&r->homes.items[r->turns.items[i].home] == h && r->turns.items[i].turn == 0)
             return true;
-    return !region_in_group(&r->now.table, rule->founder, rule->group);
+    return !region_is_in_replication_group(&r->now.table, rule->founder, rule->group);
 }
 
-bool region_must_send_initial_sync(const struct regions *r, const struct region_rule *rule)
+bool region_must_send_initial_sync(const struct regions *r, const struct region_prefix_rule *rule)
 {
     return span_equal(rule->founder, name_of(&r->self)) && !region_is_initial_sync_done(r, rule);
 }
 
 /* True if this region is named as the prefix's home, but has not yet confirmed that with a
  * REGION_OP_HOME record under its current writer id. */
-static bool must_take_over(const struct regions *r, const struct region_rule *rule)
+static bool must_take_over(const struct regions *r, const struct region_prefix_rule *rule)
 {
-    const struct home *h = region_find_home_of_prefix(r, rule->prefix);
+    const struct prefix_home *h = region_find_home_of_prefix(r, rule->prefix);
     return h && h->turn && span_equal(name_of(&h->region), name_of(&r->self)) &&
            (h->handed || generation_at(r, h, r->origin, UINT64_MAX) < h->turn);
 }
 
-struct region_home regions_get_home(const struct regions *r, const struct region_rule *rule)
+struct region_home_status regions_get_home_region_status(const struct regions *r,
+                                                         const struct region_prefix_rule *rule)
 {
-    const struct home *h = region_find_home_of_prefix(r, rule->prefix);
+    const struct prefix_home *h = region_find_home_of_prefix(r, rule->prefix);
     if (!h || !h->region.len)
-        return (struct region_home){ .region = rule->founder };
-    return (struct region_home){ .region = name_of(h->handed ? &h->from : &h->region),
-                                 .handed = h->handed ? name_of(&h->region) : SPAN_NONE,
-                                 .turn = h->turn,
-                                 .open = true };
+        return (struct region_home_status){ .region = rule->founder };
+    return (struct region_home_status){ .region = name_of(h->handed ? &h->from : &h->region),
+                                        .handed = h->handed ? name_of(&h->region) : SPAN_NONE,
+                                        .turn = h->turn,
+                                        .open = true };
 }
 
 /* ---- where a key may be written ---- */
@@ -88,7 +90,7 @@ struct region_home regions_get_home(const struct regions *r, const struct region
 /* Returns how a key is replicated (enum region_kind). The prefix rule decides, unless keys.def
  * overrides it for one of confman's own keys. If the key belongs to one particular region, *own is
  * set to that region's name. */
-static uint8_t key_policy(const struct region_rule *rule, struct span key, struct span *own)
+static uint8_t key_policy(const struct region_prefix_rule *rule, struct span key, struct span *own)
 {
     int row = rule->kind == REGION_HOME ? keys_find_reserved_prefix(key) : -1;
     if (row < 0 || keys_rows[row].region == KEYS_REGION_HOME)
@@ -106,21 +108,21 @@ static uint8_t key_policy(const struct region_rule *rule, struct span key, struc
 
 uint32_t region_table_key_group_id(const struct regions *r, struct span key)
 {
-    const struct region_rule *rule = region_find_prefix_rule_for_key(r, key);
+    const struct region_prefix_rule *rule = region_find_prefix_rule_for_key(r, key);
     struct span own;
     return rule && !rule->type && key_policy(rule, key, &own) != REGION_LOCAL ? rule->group : 0;
 }
 
 uint8_t region_table_key_crdt_type(const struct regions *r, struct span key)
 {
-    const struct region_rule *rule = region_find_prefix_rule_for_key(r, key);
+    const struct region_prefix_rule *rule = region_find_prefix_rule_for_key(r, key);
     return rule ? rule->type : REGION_TYPE_LAST;
 }
 
-static uint8_t home_access(const struct regions *r, const struct region_rule *rule, struct span own,
-                           struct region_place *out)
+static uint8_t home_access(const struct regions *r, const struct region_prefix_rule *rule,
+                           struct span own, struct region_key_placement *out)
 {
-    struct region_home home = regions_get_home(r, rule);
+    struct region_home_status home = regions_get_home_region_status(r, rule);
     out->home = own.len ? own : home.region;
     if (!own.len && must_take_over(r, rule))
         home.handed = name_of(&r->self);
@@ -132,23 +134,23 @@ static uint8_t home_access(const struct regions *r, const struct region_rule *ru
 
 /* True if writes to the prefix are paused, because this region is catching up or the prefix's rule
  * is about to be replaced. */
-static bool is_paused(const struct regions *r, const struct region_rule *rule)
+static bool is_paused(const struct regions *r, const struct region_prefix_rule *rule)
 {
-    return r->renewing || regions_is_joining(r, rule->group) ||
+    return r->renewing || regions_local_region_is_joining_group(r, rule->group) ||
            span_equal(r->now.table.target.prefix, rule->prefix);
 }
 
-struct region_place region_get_key_placement(const struct regions *r, struct span key)
+struct region_key_placement region_get_key_placement(const struct regions *r, struct span key)
 {
-    const struct region_rule *rule = region_find_prefix_rule_for_key(r, key);
+    const struct region_prefix_rule *rule = region_find_prefix_rule_for_key(r, key);
     struct span own = SPAN_NONE;
-    struct region_place out = { .kind = rule ? key_policy(rule, key, &own) : REGION_LOCAL };
+    struct region_key_placement out = { .kind = rule ? key_policy(rule, key, &own) : REGION_LOCAL };
     if (out.kind == REGION_LOCAL)
         return out;
     out.group = rule->group;
     out.rule = rule->prefix;
     const struct region_group *g = region_group_find(&r->now.table, rule->group);
-    int self = region_find(&r->now.table, name_of(&r->self));
+    int self = region_find_index_by_name(&r->now.table, name_of(&r->self));
     if (self < 0 || !(g->regions >> self & 1))
         out.may = REGION_ABSENT;
     else if (out.kind == REGION_HOME)
@@ -164,9 +166,9 @@ struct region_place region_get_key_placement(const struct regions *r, struct spa
     return out;
 }
 
-bool region_proposal_replicates_key(const struct regions *r, struct span key, bool *ours)
+bool region_proposed_table_replicates_key(const struct regions *r, struct span key, bool *ours)
 {
-    const struct region_rule *rule = rule_in(regions_proposed_table(r), key);
+    const struct region_prefix_rule *rule = rule_in(regions_proposed_table(r), key);
     struct span own;
     *ours = rule && !rule->type && span_equal(rule->founder, name_of(&r->self));
     return rule && key_policy(rule, key, &own) != REGION_LOCAL;
@@ -175,9 +177,9 @@ bool region_proposal_replicates_key(const struct regions *r, struct span key, bo
 uint64_t regions_home_move_count_at_record(const struct regions *r, struct span key,
                                            uint64_t origin, uint64_t number)
 {
-    const struct region_rule *rule =
+    const struct region_prefix_rule *rule =
         r && r->turns.n ? region_find_prefix_rule_for_key(r, key) : NULL;
-    const struct home *h = rule ? region_find_home_of_prefix(r, rule->prefix) : NULL;
+    const struct prefix_home *h = rule ? region_find_home_of_prefix(r, rule->prefix) : NULL;
     struct span own = SPAN_NONE;
     if (!h || key_policy(rule, key, &own) != REGION_HOME || own.len)
         return 0;
@@ -186,14 +188,15 @@ uint64_t regions_home_move_count_at_record(const struct regions *r, struct span 
 
 /* ---- applying changes of home regions ---- */
 
-static bool read_body(struct span body, struct home *out, struct span *prefix, struct span *region)
+static bool read_body(struct span body, struct prefix_home *out, struct span *prefix,
+                      struct span *region)
 {
     return span_sized(&body, REGION_PREFIX_MAX, prefix) && prefix->len &&
            span_sized(&body, REGION_NAME_MAX, region) && region_name_is_valid(*region) &&
            span_varint(&body, &out->turn) && !body.len;
 }
 
-static int mark_compare(const struct region_mark *a, const struct region_mark *b)
+static int mark_compare(const struct region_record_stamp *a, const struct region_record_stamp *b)
 {
     if (a->hlc != b->hlc)
         return a->hlc < b->hlc ? -1 : 1;
@@ -202,20 +205,21 @@ static int mark_compare(const struct region_mark *a, const struct region_mark *b
     return (a->number > b->number) - (a->number < b->number);
 }
 
-struct home *region_add_home_entry(struct regions *r, struct span prefix)
+struct prefix_home *region_find_or_add_home_of_prefix(struct regions *r, struct span prefix)
 {
-    struct home *h = region_find_home_of_prefix(r, prefix);
+    struct prefix_home *h = region_find_home_of_prefix(r, prefix);
     if (h)
         return h;
     uint8_t *copy = mem_zero(r->alloc, prefix.len);
     memcpy(copy, prefix.data, prefix.len);
-    VEC_PUSH(&r->homes, r->alloc, ((struct home){ .prefix = copy, .prefix_len = prefix.len }));
+    VEC_PUSH(&r->homes, r->alloc,
+             ((struct prefix_home){ .prefix = copy, .prefix_len = prefix.len }));
     return &r->homes.items[r->homes.n - 1];
 }
 
 void region_record_home_move(struct regions *r, struct span prefix, struct turn t)
 {
-    const struct home *h = region_add_home_entry(r, prefix);
+    const struct prefix_home *h = region_find_or_add_home_of_prefix(r, prefix);
     t.home = (size_t)(h - r->homes.items);
     for (size_t i = 0; i < r->turns.n; i++) {
         const struct turn *was = &r->turns.items[i];
@@ -225,9 +229,10 @@ void region_record_home_move(struct regions *r, struct span prefix, struct turn 
     VEC_PUSH(&r->turns, r->alloc, t);
 }
 
-void region_update_home_if_newer(struct regions *r, struct span prefix, const struct home *entry)
+void region_update_home_if_newer(struct regions *r, struct span prefix,
+                                 const struct prefix_home *entry)
 {
-    struct home *h = region_add_home_entry(r, prefix), next = *entry;
+    struct prefix_home *h = region_find_or_add_home_of_prefix(r, prefix), next = *entry;
     if (next.turn < h->turn || (next.turn == h->turn && mark_compare(&next.mark, &h->mark) <= 0))
         return;
     next.prefix = h->prefix;
@@ -236,9 +241,10 @@ void region_update_home_if_newer(struct regions *r, struct span prefix, const st
     r->version++;
 }
 
-bool region_home_entry_is_in_group(const struct regions *r, const struct home *h, uint32_t group)
+bool region_home_entry_is_in_group(const struct regions *r, const struct prefix_home *h,
+                                   uint32_t group)
 {
-    const struct region_rule *rule = region_find_prefix_rule_for_key(r, home_prefix(h));
+    const struct region_prefix_rule *rule = region_find_prefix_rule_for_key(r, home_prefix(h));
     return !group || (rule && rule->group == group);
 }
 
@@ -247,10 +253,10 @@ void region_undo_home_moves_after_record(struct regions *r, uint32_t group, uint
 {
     size_t kept = 0;
     for (size_t i = 0; i < r->homes.n; i++) {
-        struct home *h = &r->homes.items[i];
+        struct prefix_home *h = &r->homes.items[i];
         if (h->mark.origin == origin && h->mark.number > number &&
             region_home_entry_is_in_group(r, h, group))
-            *h = (struct home){ .prefix = h->prefix, .prefix_len = h->prefix_len };
+            *h = (struct prefix_home){ .prefix = h->prefix, .prefix_len = h->prefix_len };
     }
     for (size_t i = 0; i < r->turns.n; i++) {
         struct turn t = r->turns.items[i];
@@ -264,13 +270,13 @@ void region_undo_home_moves_after_record(struct regions *r, uint32_t group, uint
 void region_clear_homes_of_changed_prefixes(struct regions *r, const struct region_table *t)
 {
     for (size_t i = 0; i < r->homes.n; i++) {
-        struct home *h = &r->homes.items[i];
-        const struct region_rule *was = region_find_prefix_rule_for_key(r, home_prefix(h)),
-                                 *rule = rule_in(t, home_prefix(h));
+        struct prefix_home *h = &r->homes.items[i];
+        const struct region_prefix_rule *was = region_find_prefix_rule_for_key(r, home_prefix(h)),
+                                        *rule = rule_in(t, home_prefix(h));
         size_t kept = 0;
         if (was && rule && was->since == rule->since)
             continue;
-        *h = (struct home){ .prefix = h->prefix, .prefix_len = h->prefix_len };
+        *h = (struct prefix_home){ .prefix = h->prefix, .prefix_len = h->prefix_len };
         for (size_t j = 0; j < r->turns.n; j++)
             if (r->turns.items[j].home != i)
                 r->turns.items[kept++] = r->turns.items[j];
@@ -284,14 +290,14 @@ bool region_home_move_is_stale(const struct regions *r, struct span body, uint32
     struct span prefix;
     if (!r->now.table.cut || !span_sized(&body, REGION_PREFIX_MAX, &prefix))
         return false;
-    const struct region_rule *rule = region_find_prefix_rule_for_key(r, prefix);
+    const struct region_prefix_rule *rule = region_find_prefix_rule_for_key(r, prefix);
     return !rule || rule->group != group || hlc <= rule->since;
 }
 
-static enum err apply_home_op(struct regions *r, struct span body, struct region_mark mark,
+static enum err apply_home_op(struct regions *r, struct span body, struct region_record_stamp mark,
                               bool handed)
 {
-    struct home entry = { .mark = mark, .handed = handed };
+    struct prefix_home entry = { .mark = mark, .handed = handed };
     struct span prefix, region;
     if (!read_body(body, &entry, &prefix, &region))
         return ERR_CORRUPT;
@@ -305,30 +311,32 @@ static enum err apply_home_op(struct regions *r, struct span body, struct region
     return ERR_OK;
 }
 
-enum err regions_apply_home_handover(struct regions *r, struct span body, struct region_mark mark)
+enum err regions_apply_home_handover(struct regions *r, struct span body,
+                                     struct region_record_stamp mark)
 {
     return apply_home_op(r, body, mark, true);
 }
 
-enum err regions_apply_home_takeover(struct regions *r, struct span body, struct region_mark mark)
+enum err regions_apply_home_takeover(struct regions *r, struct span body,
+                                     struct region_record_stamp mark)
 {
     return apply_home_op(r, body, mark, false);
 }
 
 /* ---- validating and encoding moves of home regions ---- */
 
-static const struct region_rule *rule_find(const struct regions *r, struct span prefix)
+static const struct region_prefix_rule *rule_find(const struct regions *r, struct span prefix)
 {
-    const struct region_rule *rule = region_find_prefix_rule_for_key(r, prefix);
+    const struct region_prefix_rule *rule = region_find_prefix_rule_for_key(r, prefix);
     return rule && span_equal(rule->prefix, prefix) ? rule : NULL;
 }
 
-static enum err validate_handover(const struct regions *r, const struct region_rule *rule,
+static enum err validate_handover(const struct regions *r, const struct region_prefix_rule *rule,
                                   struct span to)
 {
     const struct region_table *t = &r->now.table;
-    struct region_home home = regions_get_home(r, rule);
-    int at = region_find(t, to);
+    struct region_home_status home = regions_get_home_region_status(r, rule);
+    int at = region_find_index_by_name(t, to);
     if (at < 0)
         return ERR_REGION_UNKNOWN;
     if (!(region_group_find(t, rule->group)->regions >> at & 1))
@@ -340,10 +348,10 @@ static enum err validate_handover(const struct regions *r, const struct region_r
     return span_equal(to, home.region) ? ERR_REGION_THERE : ERR_OK;
 }
 
-static enum err validate_move(const struct regions *r, const struct region_rule *rule,
-                              const struct region_move *m)
+static enum err validate_move(const struct regions *r, const struct region_prefix_rule *rule,
+                              const struct region_home_move *m)
 {
-    struct region_home home = regions_get_home(r, rule);
+    struct region_home_status home = regions_get_home_region_status(r, rule);
     struct span self = name_of(&r->self);
     if (is_paused(r, rule))
         return ERR_REGION_JOINING;
@@ -362,22 +370,22 @@ static enum err validate_move(const struct regions *r, const struct region_rule 
     }
 }
 
-enum err regions_prepare_home_move(const struct regions *r, const struct region_move *m, bool *home,
-                                   uint32_t *group, struct buf *body)
+enum err regions_prepare_home_move(const struct regions *r, const struct region_home_move *m,
+                                   bool *home, uint32_t *group, struct buf *body)
 {
-    const struct region_rule *rule = rule_find(r, m->prefix);
+    const struct region_prefix_rule *rule = rule_find(r, m->prefix);
     if (!regions_current_table(r))
         return ERR_REGION_NONE;
     if (!rule || (rule->kind != REGION_HOME && m->kind != REGION_MOVE_OPEN))
         return ERR_REGION_RULE;
-    int self = region_find(&r->now.table, name_of(&r->self));
+    int self = region_find_index_by_name(&r->now.table, name_of(&r->self));
     *group = rule->group;
     if (self < 0 || !(region_group_find(&r->now.table, rule->group)->regions >> self & 1))
         return ERR_REGION_ABSENT;
     enum err err = validate_move(r, rule, m);
     if (err)
         return err;
-    struct region_home now = regions_get_home(r, rule);
+    struct region_home_status now = regions_get_home_region_status(r, rule);
     bool rises = m->kind == REGION_MOVE_HAND || m->kind == REGION_MOVE_FORCE;
     *home = m->kind != REGION_MOVE_HAND;
     buf_sized(body, rule->prefix);
@@ -386,15 +394,16 @@ enum err regions_prepare_home_move(const struct regions *r, const struct region_
     return ERR_OK;
 }
 
-bool regions_find_due_home_move(const struct regions *r, struct region_move *out)
+bool regions_find_due_home_move(const struct regions *r, struct region_home_move *out)
 {
     const struct region_table *t = regions_current_table(r);
     for (size_t i = 0; t && i < t->n_rules; i++) {
-        const struct region_rule *rule = &t->rules[i];
-        if (!region_in_group(t, name_of(&r->self), rule->group) ||
-            regions_is_joining(r, rule->group) || span_equal(t->target.prefix, rule->prefix))
+        const struct region_prefix_rule *rule = &t->rules[i];
+        if (!region_is_in_replication_group(t, name_of(&r->self), rule->group) ||
+            regions_local_region_is_joining_group(r, rule->group) ||
+            span_equal(t->target.prefix, rule->prefix))
             continue;
-        *out = (struct region_move){ .prefix = rule->prefix };
+        *out = (struct region_home_move){ .prefix = rule->prefix };
         out->kind = must_take_over(r, rule) ? REGION_MOVE_TAKE : REGION_MOVE_OPEN;
         if (out->kind == REGION_MOVE_TAKE || region_must_send_initial_sync(r, rule))
             return true;
@@ -402,14 +411,14 @@ bool regions_find_due_home_move(const struct regions *r, struct region_move *out
     return false;
 }
 
-void region_home_move_encode(const struct region_move *m, struct buf *out)
+void region_home_move_encode(const struct region_home_move *m, struct buf *out)
 {
     buf_u8(out, m->kind);
     buf_sized(out, m->prefix);
     buf_sized(out, m->to);
 }
 
-enum err region_home_move_decode(struct span bytes, struct region_move *out)
+enum err region_home_move_decode(struct span bytes, struct region_home_move *out)
 {
     bool good = span_u8(&bytes, &out->kind) && out->kind && out->kind < REGION_MOVE_KINDS &&
                 span_sized(&bytes, REGION_PREFIX_MAX, &out->prefix) &&

@@ -5,13 +5,14 @@
 #include "base/vec.h"
 
 /* A table that owns its memory. */
-struct table_copy {
+struct region_owned_table {
     struct arena arena;
     struct region_table table; /* epoch is 0 if there is no table */
 };
 /* Copies t into c and frees c's previous table. t may be that previous table. */
-void region_table_copy_set(struct table_copy *c, struct alloc *alloc, const struct region_table *t);
-void region_table_copy_clear(struct table_copy *c);
+void region_owned_table_assign(struct region_owned_table *c, struct alloc *alloc,
+                               const struct region_table *t);
+void region_owned_table_clear(struct region_owned_table *c);
 
 struct region_name {
     uint8_t len, bytes[REGION_NAME_MAX];
@@ -24,17 +25,17 @@ void region_name_set(struct region_name *n, struct span name);
 
 /* The home region of a key prefix: the only region that may write keys with that prefix. The
  * initial home is the region that shared the prefix. */
-struct home {
+struct prefix_home {
     uint8_t *prefix;
     size_t prefix_len;
     uint64_t turn;
-    struct region_mark mark;
+    struct region_record_stamp mark;
     struct region_name region;
     bool handed; /* `from` has handed the prefix to `region`, which has not taken over yet */
     struct region_name from;
 };
 
-static inline struct span home_prefix(const struct home *h)
+static inline struct span home_prefix(const struct prefix_home *h)
 {
     return span_of(h->prefix, h->prefix_len);
 }
@@ -47,7 +48,7 @@ struct turn {
 };
 
 /* A position in a writer's history: a record number and the cumulative hash up to that record. */
-struct tail {
+struct history_position {
     uint64_t number, chain;
 };
 
@@ -55,13 +56,13 @@ struct tail {
  * table retires. */
 struct report {
     uint32_t place, group;
-    struct tail tail;
+    struct history_position tail;
 };
 
 /* Describes, for one replication group, at which record this region's old writer id ends. The
- * fields correspond to those of struct region_ended. */
-struct ending {
-    struct tail last, common;
+ * fields correspond to those of struct region_retired_writer. */
+struct writer_final_position {
+    struct history_position last, common;
     /* The records after `common`, up to this number, may exist on both sides of the fork; 0 if
      * there are none. */
     uint64_t uncertain;
@@ -70,15 +71,16 @@ struct ending {
 
 struct regions {
     struct alloc *alloc;
-    struct table_copy now, next;
+    struct region_owned_table now, next;
     struct region_name self;
     uint64_t origin, version;
-    struct table_copy former; /* once removed: the last table that included this region */
-    uint8_t renewing;         /* enum region_end: why this region needs a new writer id, or 0 */
-    bool reissuing;           /* the new writer id is in use; discarded entries are being resent */
-    bool drained;             /* true if an operator has stopped this region's writes */
-    bool auth;                /* true if authentication was enabled at the last table command */
-    uint64_t proof;           /* fingerprint of the seal key */
+    struct region_owned_table former; /* once removed: the last table that included this region */
+    uint8_t
+        renewing;   /* enum writer_retirement_reason: why this region needs a new writer id, or 0 */
+    bool reissuing; /* the new writer id is in use; discarded entries are being resent */
+    bool drained;   /* true if an operator has stopped this region's writes */
+    bool auth;      /* true if authentication was enabled at the last table command */
+    uint64_t proof; /* fingerprint of the seal key */
     uint32_t auth_groups; /* bit (id - 1) is set if a peer in that group has authentication on */
     bool restore_rules;   /* see region_enable_restore_rules; not saved */
     /* During a restamp: the floor or the last new timestamp, and the timestamp that it replaced. */
@@ -91,7 +93,7 @@ struct regions {
     uint64_t origins[REGIONS_MAX]; /* the writer ids that the confirming regions reported */
     VEC(struct report) reports;
     /* The highest record position reported for each retired writer id in the proposed table. */
-    VEC(struct tail) lasts;
+    VEC(struct history_position) lasts;
 
     uint64_t refused;        /* writer id of the region whose proposal this region refused */
     uint64_t refused_serial; /* serial number of the refused proposal */
@@ -101,7 +103,7 @@ struct regions {
     enum err refuser_why;
 
     VEC(uint32_t) joining; /* groups that this region has not caught up with yet */
-    VEC(struct home) homes;
+    VEC(struct prefix_home) homes;
     VEC(struct turn) turns;
 };
 
@@ -112,17 +114,18 @@ enum err region_table_parse_error_code(struct span code);
 bool region_decode_item_count(struct span *s, size_t max, size_t *out);
 
 /* Returns the rule whose prefix matches the key, or NULL. */
-const struct region_rule *region_find_prefix_rule_for_key(const struct regions *r, struct span key);
+const struct region_prefix_rule *region_find_prefix_rule_for_key(const struct regions *r,
+                                                                 struct span key);
 /* Returns the key's group, or 0 if the key is local or is the computed value of a CRDT. */
 uint32_t region_table_key_group_id(const struct regions *r, struct span key);
 uint8_t region_table_key_crdt_type(const struct regions *r, struct span key);
 /* Returns the home region's state for the prefix, or NULL if none has been recorded. */
-struct home *region_find_home_of_prefix(const struct regions *r, struct span prefix);
+struct prefix_home *region_find_home_of_prefix(const struct regions *r, struct span prefix);
 void region_table_activate(struct regions *r, const struct region_table *t, int64_t now_ms);
 void region_table_propose(struct regions *r, const struct region_table *t, struct arena *arena,
-                          const struct regions_context *callbacks);
+                          const struct regions_callbacks *callbacks);
 enum err region_table_withdraw_proposal(struct regions *r) MUST_CHECK;
-struct home *region_add_home_entry(struct regions *r, struct span prefix);
+struct prefix_home *region_find_or_add_home_of_prefix(struct regions *r, struct span prefix);
 
 /* ---- switching to a new origin (writer id) ---- */
 
@@ -132,16 +135,17 @@ uint64_t region_generate_writer_id(const struct regions *r, int64_t now_ms);
 bool writer_ids_are_of_same_region(uint64_t a, uint64_t b);
 /* Stops writes to shared keys until this region has a new origin (writer id), for the reason
  * `why`. */
-void region_table_freeze_writes(struct regions *r, enum region_end why, int64_t now_ms);
+void region_table_freeze_writes(struct regions *r, enum writer_retirement_reason why,
+                                int64_t now_ms);
 bool region_new_writer_id_is_confirmed(const struct regions *r);
 /* Activates the confirmed table that gives this region a new origin (writer id). `endings` is
  * indexed by group id. */
-void region_activate_new_writer_id(struct regions *r, const struct ending *endings,
+void region_activate_new_writer_id(struct regions *r, const struct writer_final_position *endings,
                                    struct arena *arena);
 /* Returns the removed region whose rejoin this region has confirmed, or an empty name. */
 struct span region_name_of_rejoining_region(const struct regions *r);
 /* Marks the group as one that this region has to catch up with. */
-void region_table_mark_joining(struct regions *r, uint32_t group);
+void region_table_mark_group_needs_catch_up(struct regions *r, uint32_t group);
 
 /* True if `next` puts an empty region on both the old and the new list of a prefix whose copy is
  * incomplete here. Regions on both lists answer reads during the copy, and may finish it. */
@@ -154,10 +158,10 @@ bool region_change_extends_previous_group(const struct region_table *t,
 
 /* True once the region that shared the rule's prefix has replicated all keys that it already had
  * there. */
-bool region_is_initial_sync_done(const struct regions *r, const struct region_rule *rule);
+bool region_is_initial_sync_done(const struct regions *r, const struct region_prefix_rule *rule);
 /* True if this region shared the rule's prefix, and has yet to replicate the keys that it already
  * had there. */
-bool region_must_send_initial_sync(const struct regions *r, const struct region_rule *rule);
+bool region_must_send_initial_sync(const struct regions *r, const struct region_prefix_rule *rule);
 void region_record_home_move(struct regions *r, struct span prefix, struct turn t);
 /* Undoes the home region changes that the writer `origin` made after the given record number. */
 void region_undo_home_moves_after_record(struct regions *r, uint32_t group, uint64_t origin,
@@ -171,9 +175,12 @@ bool region_home_move_is_stale(const struct regions *r, struct span body, uint32
 /* Encodes the home regions of a group's prefixes, or of all prefixes if group is 0. */
 void region_encode_home_entries(const struct regions *r, uint32_t group, struct buf *out);
 /* if r is NULL, only validates */
-void region_decode_and_merge_homes(struct regions *r, struct take *in);
-void region_update_home_if_newer(struct regions *r, struct span prefix, const struct home *entry);
-bool region_home_entry_is_in_group(const struct regions *r, const struct home *h, uint32_t group);
+void region_decode_and_merge_prefix_homes(struct regions *r, struct decoder *in);
+void region_update_home_if_newer(struct regions *r, struct span prefix,
+                                 const struct prefix_home *entry);
+bool region_home_entry_is_in_group(const struct regions *r, const struct prefix_home *h,
+                                   uint32_t group);
 /* True if the proposed region table would replicate the key. Sets *founded_here if this region is
  * the one that shares the key's prefix. */
-bool region_proposal_replicates_key(const struct regions *r, struct span key, bool *founded_here);
+bool region_proposed_table_replicates_key(const struct regions *r, struct span key,
+                                          bool *founded_here);

@@ -7,7 +7,7 @@
  * Format 3 adds the progress of a running restamp. */
 enum { SAVE_FORMAT_FIRST = 1, SAVE_FORMAT_AUTH = 2, SAVE_FORMAT = 3 };
 
-static void save_table(struct buf *out, const struct table_copy *c)
+static void save_table(struct buf *out, const struct region_owned_table *c)
 {
     struct buf bytes;
     buf_open(&bytes, out->alloc);
@@ -22,7 +22,7 @@ static void save_table(struct buf *out, const struct table_copy *c)
 void region_encode_home_entries(const struct regions *r, uint32_t group, struct buf *out)
 {
     for (size_t i = 0; i < r->homes.n; i++) {
-        const struct home *h = &r->homes.items[i];
+        const struct prefix_home *h = &r->homes.items[i];
         if (!region_home_entry_is_in_group(r, h, group))
             continue;
         buf_u8(out, 1);
@@ -127,7 +127,7 @@ static bool load_err(struct span *s, enum err *out)
     return true;
 }
 
-static enum err load_table(struct regions *r, struct span *s, struct table_copy *out)
+static enum err load_table(struct regions *r, struct span *s, struct region_owned_table *out)
 {
     struct span bytes;
     struct region_table t;
@@ -139,7 +139,7 @@ static enum err load_table(struct regions *r, struct span *s, struct table_copy 
     arena_open(&arena, r->alloc);
     enum err err = region_table_decode(bytes, &arena, &t);
     if (err == ERR_OK)
-        region_table_copy_set(out, r->alloc, &t);
+        region_owned_table_assign(out, r->alloc, &t);
     arena_close(&arena);
     return err;
 }
@@ -147,7 +147,7 @@ static enum err load_table(struct regions *r, struct span *s, struct table_copy 
 static bool load_numbers(struct regions *r, struct span *s)
 {
     size_t n;
-    struct tail v;
+    struct history_position v;
     for (size_t i = 0; i < r->next.table.n_regions; i++)
         if (!span_u64(s, &r->origins[i]))
             return false;
@@ -177,11 +177,11 @@ static bool load_joining(struct regions *r, struct span *s)
     return true;
 }
 
-void region_decode_and_merge_homes(struct regions *r, struct take *in)
+void region_decode_and_merge_prefix_homes(struct regions *r, struct decoder *in)
 {
     while (decoder_read_byte(in, 1)) {
         struct span prefix = decoder_read_bytes(in, REGION_PREFIX_MAX);
-        struct home h = { .turn = decoder_read_varint(in) };
+        struct prefix_home h = { .turn = decoder_read_varint(in) };
         h.mark.hlc = decoder_read_u64(in);
         h.mark.origin = decoder_read_u64(in);
         h.mark.number = decoder_read_varint(in);
@@ -205,15 +205,15 @@ void region_decode_and_merge_homes(struct regions *r, struct take *in)
 
 static bool load_status(struct regions *r, struct span *s)
 {
-    struct take in = { .rest = *s };
+    struct decoder in = { .rest = *s };
     uint64_t version = r->version;
     r->renewing = decoder_read_byte(&in, REGION_ENDS - 1);
     r->reissuing = decoder_read_byte(&in, 1);
     r->drained = decoder_read_byte(&in, 1);
     r->auth = decoder_read_byte(&in, 1);
     r->proof = decoder_read_u64(&in);
-    for (size_t n = decoder_read_count(&in, (size_t)REGIONS_MAX * REGION_GROUPS_MAX, 11); n > 0;
-         n--) {
+    for (size_t n = decoder_read_item_count(&in, (size_t)REGIONS_MAX * REGION_GROUPS_MAX, 11);
+         n > 0; n--) {
         struct report report = { .place = decoder_read_byte(&in, REGIONS_MAX - 1) };
         report.group = decoder_read_byte(&in, REGION_GROUPS_MAX);
         report.tail.number = decoder_read_varint(&in);
@@ -221,7 +221,7 @@ static bool load_status(struct regions *r, struct span *s)
         in.bad = in.bad || report.place >= r->next.table.n_regions;
         VEC_PUSH(&r->reports, r->alloc, report);
     }
-    region_decode_and_merge_homes(r, &in);
+    region_decode_and_merge_prefix_homes(r, &in);
     r->version = version;
     *s = in.rest;
     return !in.bad;

@@ -5,16 +5,17 @@
 
 /* ---- copies ---- */
 
-void region_table_copy_clear(struct table_copy *c)
+void region_owned_table_clear(struct region_owned_table *c)
 {
     if (c->table.epoch)
         arena_close(&c->arena);
     c->table = (struct region_table){ 0 };
 }
 
-void region_table_copy_set(struct table_copy *c, struct alloc *alloc, const struct region_table *t)
+void region_owned_table_assign(struct region_owned_table *c, struct alloc *alloc,
+                               const struct region_table *t)
 {
-    struct table_copy old = *c;
+    struct region_owned_table old = *c;
     struct buf bytes;
     arena_open_small(&c->arena, alloc);
     buf_open(&bytes, alloc);
@@ -22,7 +23,7 @@ void region_table_copy_set(struct table_copy *c, struct alloc *alloc, const stru
     enum err err = region_table_decode(buf_all(&bytes), &c->arena, &c->table);
     CHECK(err == ERR_OK); /* the code that built the table has already validated it */
     buf_close(&bytes);
-    region_table_copy_clear(&old);
+    region_owned_table_clear(&old);
 }
 
 void region_name_set(struct region_name *n, struct span name)
@@ -46,9 +47,9 @@ void regions_close(struct regions *r)
 {
     if (!r)
         return;
-    region_table_copy_clear(&r->now);
-    region_table_copy_clear(&r->next);
-    region_table_copy_clear(&r->former);
+    region_owned_table_clear(&r->now);
+    region_owned_table_clear(&r->next);
+    region_owned_table_clear(&r->former);
     VEC_CLOSE(&r->reports, r->alloc);
     for (size_t i = 0; i < r->homes.n; i++)
         mem_free(r->alloc, r->homes.items[i].prefix, r->homes.items[i].prefix_len);
@@ -86,10 +87,10 @@ uint64_t regions_change_counter(const struct regions *r)
     return r ? r->version : 0;
 }
 
-enum region_end regions_removal_reason(const struct regions *r)
+enum writer_retirement_reason regions_local_region_removal_reason(const struct regions *r)
 {
     const struct region_table *t = regions_current_table(r);
-    if (!t || region_find(t, name_of(&r->self)) >= 0)
+    if (!t || region_find_index_by_name(t, name_of(&r->self)) >= 0)
         return REGION_END_NONE;
     for (size_t i = t->n_ended; i-- > 0;)
         if (span_equal(t->ended[i].name, name_of(&r->self)))
@@ -97,19 +98,19 @@ enum region_end regions_removal_reason(const struct regions *r)
     return REGION_END_REMOVED;
 }
 
-enum region_end regions_writer_id_change_reason(const struct regions *r)
+enum writer_retirement_reason regions_writer_id_change_reason(const struct regions *r)
 {
     return r ? r->renewing : REGION_END_NONE;
 }
 
-bool regions_is_first_in_group(const struct regions *r, uint32_t group)
+bool regions_local_region_is_first_in_group(const struct regions *r, uint32_t group)
 {
     const struct region_group *g = r ? region_group_find(&r->now.table, group) : NULL;
     return g && g->regions &&
-           __builtin_ctz(g->regions) == region_find(&r->now.table, name_of(&r->self));
+           __builtin_ctz(g->regions) == region_find_index_by_name(&r->now.table, name_of(&r->self));
 }
 
-bool regions_is_drained(const struct regions *r)
+bool regions_local_region_is_drained(const struct regions *r)
 {
     return r && r->drained;
 }
@@ -119,7 +120,7 @@ bool regions_are_all_upgraded(const struct regions *r)
     return r && r->now.table.upgraded;
 }
 
-uint32_t regions_pending_ack_mask(const struct regions *r)
+uint32_t regions_get_mask_of_missing_table_acks(const struct regions *r)
 {
     uint32_t needed = 0;
     if (!regions_proposed_table(r) || r->proposer != r->origin)
@@ -143,18 +144,20 @@ static size_t add_group(const struct region_table *t, uint32_t group, uint64_t *
     return n;
 }
 
-size_t regions_list_tombstone_recipients(const struct regions *r, uint32_t group, uint64_t *out)
+size_t regions_list_writers_that_need_tombstones(const struct regions *r, uint32_t group,
+                                                 uint64_t *out)
 {
     size_t n = r ? add_group(&r->now.table, group, out, 0) : 0;
     return r ? add_group(&r->next.table, group, out, n) : 0;
 }
 
-bool regions_accepts_record(const struct regions *r, uint32_t group, uint64_t origin,
-                            uint64_t number)
+bool regions_may_accept_replication_record(const struct regions *r, uint32_t group, uint64_t origin,
+                                           uint64_t number)
 {
     if (!r)
         return false;
-    const struct region_ended *ended = region_find_retired_writer_id(&r->next.table, group, origin);
+    const struct region_retired_writer *ended =
+        region_find_retired_writer_id(&r->next.table, group, origin);
     if (ended && ended->last == REGION_LAST_OPEN)
         return false;
     ended = region_find_retired_writer_id(&r->now.table, group, origin);
@@ -173,7 +176,7 @@ enum err regions_last_proposal_rejection(const struct regions *r, struct span *b
 
 /* ---- catching up ---- */
 
-bool regions_is_joining(const struct regions *r, uint32_t group)
+bool regions_local_region_is_joining_group(const struct regions *r, uint32_t group)
 {
     for (size_t i = 0; r && i < r->joining.n; i++)
         if (r->joining.items[i] == group)
@@ -181,7 +184,7 @@ bool regions_is_joining(const struct regions *r, uint32_t group)
     return false;
 }
 
-void regions_mark_joined(struct regions *r, uint32_t group)
+void regions_mark_local_region_joined(struct regions *r, uint32_t group)
 {
     for (size_t i = 0; i < r->joining.n; i++)
         if (r->joining.items[i] == group) {
@@ -198,9 +201,9 @@ struct span region_name_of_rejoining_region(const struct regions *r)
     return outsider ? region_name_for_writer_id(&r->next.table, r->proposer) : SPAN_NONE;
 }
 
-void region_table_mark_joining(struct regions *r, uint32_t group)
+void region_table_mark_group_needs_catch_up(struct regions *r, uint32_t group)
 {
-    if (!regions_is_joining(r, group))
+    if (!regions_local_region_is_joining_group(r, group))
         VEC_PUSH(&r->joining, r->alloc, group);
     r->version++;
 }
@@ -229,7 +232,8 @@ bool writer_ids_are_of_same_region(uint64_t a, uint64_t b)
 /* Stops writes to shared keys until this region has a new writer id. Also raises r->version, the
  * change counter in our gossip messages, to at least the current time. After a disk rollback, other
  * regions may remember a higher counter than we have. */
-void region_table_freeze_writes(struct regions *r, enum region_end why, int64_t now_ms)
+void region_table_freeze_writes(struct regions *r, enum writer_retirement_reason why,
+                                int64_t now_ms)
 {
     r->renewing = (uint8_t)why;
     r->reissuing = false;
@@ -238,10 +242,10 @@ void region_table_freeze_writes(struct regions *r, enum region_end why, int64_t 
 
 static void follow_origin(struct regions *r, const struct region_table *t, int64_t now_ms)
 {
-    int at = region_find(t, name_of(&r->self));
-    bool was_in = region_find(&r->now.table, name_of(&r->self)) >= 0;
+    int at = region_find_index_by_name(t, name_of(&r->self));
+    bool was_in = region_find_index_by_name(&r->now.table, name_of(&r->self)) >= 0;
     if (at < 0 && was_in)
-        region_table_copy_set(&r->former, r->alloc, &r->now.table);
+        region_owned_table_assign(&r->former, r->alloc, &r->now.table);
     if (at < 0 && (was_in || region_find_retired_writer_id(t, 0, r->origin))) {
         r->origin = region_generate_writer_id(r, now_ms);
         r->drained = false;
@@ -263,14 +267,15 @@ void region_table_activate(struct regions *r, const struct region_table *t, int6
     for (size_t i = 0; i < t->n_groups; i++) {
         uint32_t id = t->groups[i].id;
         bool begins = t->epoch == 1 || (was->epoch && !region_group_find(was, id));
-        if (!begins && region_in_group(t, self, id) && !region_in_group(was, self, id))
-            region_table_mark_joining(r, id);
+        if (!begins && region_is_in_replication_group(t, self, id) &&
+            !region_is_in_replication_group(was, self, id))
+            region_table_mark_group_needs_catch_up(r, id);
     }
     if (t->cut != was->cut)
         region_clear_homes_of_changed_prefixes(r, t);
     follow_origin(r, t, now_ms);
-    region_table_copy_set(&r->now, r->alloc, t);
-    region_table_copy_clear(&r->next);
+    region_owned_table_assign(&r->now, r->alloc, t);
+    region_owned_table_clear(&r->next);
     r->lasts.n = r->reports.n = 0;
     r->confirmed = 0;
     r->version++;

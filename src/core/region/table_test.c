@@ -30,9 +30,9 @@ static uint64_t last(void *context, uint32_t group, uint64_t origin)
     return ((struct cluster *)context)->last;
 }
 
-static struct regions_context context_of(struct cluster *c)
+static struct regions_callbacks context_of(struct cluster *c)
 {
-    return (struct regions_context){ c, has_keys, last, c->id, last, 0, false };
+    return (struct regions_callbacks){ c, has_keys, last, c->id, last, 0, false };
 }
 
 static void setup(void)
@@ -53,14 +53,14 @@ static bool teardown(void)
 
 static enum err apply_change(int at, struct region_change c)
 {
-    struct regions_context a = context_of(&clusters[at]);
+    struct regions_callbacks a = context_of(&clusters[at]);
     struct buf b;
     struct region_change read;
     buf_open(&b, &heap);
     region_change_encode(&c, &b);
     enum err err = region_change_decode(buf_all(&b), &arena, &read);
     if (err == ERR_OK)
-        err = regions_apply_change(clusters[at].regions, &read, &arena, &a);
+        err = regions_apply_table_change(clusters[at].regions, &read, &arena, &a);
     buf_close(&b);
     return err;
 }
@@ -85,7 +85,7 @@ static enum err found(int at, const char *name)
 
 static enum err receive_gossip(int to, struct span word)
 {
-    struct regions_context a = context_of(&clusters[to]);
+    struct regions_callbacks a = context_of(&clusters[to]);
     bool news;
     uint64_t version = regions_change_counter(clusters[to].regions);
     enum err err = regions_gossip_validate(clusters[to].regions, word, &arena, &news);
@@ -139,9 +139,9 @@ TEST(region_table_founds_and_adds)
     const struct region_table *t = regions_current_table(clusters[1].regions);
     EXPECT(t->n_regions == 2 && t->regions[1].origin == 90 && t->groups[0].regions == 3);
     EXPECT(span_is(regions_local_name(clusters[1].regions), "us"));
-    EXPECT(regions_is_joining(clusters[1].regions, 1) &&
-           !regions_is_joining(clusters[0].regions, 1));
-    struct region_place p =
+    EXPECT(regions_local_region_is_joining_group(clusters[1].regions, 1) &&
+           !regions_local_region_is_joining_group(clusters[0].regions, 1));
+    struct region_key_placement p =
         region_get_key_placement(clusters[1].regions, SPAN("confman/config/a/b"));
     EXPECT(p.kind == REGION_HOME && p.may == REGION_ELSEWHERE && span_is(p.home, "eu"));
     EXPECT(region_get_key_placement(clusters[1].regions, SPAN("confman/service/a")).kind ==
@@ -175,8 +175,8 @@ TEST(region_table_two_proposals_at_once)
     EXPECT(add(0, "ap") == ERR_OK && add(1, "af") == ERR_OK);
     exchange_gossip(CLUSTERS);
     for (int i = 0; i < 2; i++) /* region "us" has the lower writer id (90), so its proposal wins */
-        EXPECT(epoch(i) == 3 &&
-               region_find(regions_current_table(clusters[i].regions), SPAN("af")) == 2);
+        EXPECT(epoch(i) == 3 && region_find_index_by_name(
+                                    regions_current_table(clusters[i].regions), SPAN("af")) == 2);
     EXPECT(epoch(3) == 3 && epoch(2) == 0);
     EXPECT(add(0, "ap") == ERR_OK);
     exchange_gossip(CLUSTERS);
@@ -193,7 +193,7 @@ TEST(region_table_withdrawn)
     EXPECT(add(0, "ap") == ERR_OK && send_gossip(0, 1, "us") == ERR_OK);
     EXPECT(regions_proposed_table(clusters[1].regions) && add(1, "af") == ERR_REGION_PENDING);
     uint64_t counted[2 * REGIONS_MAX];
-    EXPECT(regions_list_tombstone_recipients(clusters[1].regions, 1, counted) == 3 &&
+    EXPECT(regions_list_writers_that_need_tombstones(clusters[1].regions, 1, counted) == 3 &&
            counted[2] == 0);
     EXPECT(apply_change(1, (struct region_change){ .kind = REGION_CHANGE_WITHDRAW }) ==
            ERR_REGION_PENDING);
@@ -215,14 +215,17 @@ TEST(region_table_expels)
     clusters[0].last = 5;
     clusters[1].last = 9;
     struct region_change out = { .kind = REGION_CHANGE_REMOVE, .name = SPAN("ap") };
-    EXPECT(regions_accepts_record(clusters[0].regions, 1, 80, 6) && apply_change(0, out) == ERR_OK);
-    EXPECT(!regions_accepts_record(clusters[0].regions, 1, 80, 6));
+    EXPECT(regions_may_accept_replication_record(clusters[0].regions, 1, 80, 6) &&
+           apply_change(0, out) == ERR_OK);
+    EXPECT(!regions_may_accept_replication_record(clusters[0].regions, 1, 80, 6));
     exchange_gossip(2);
     for (int i = 0; i < 2; i++) {
         const struct regions *r = clusters[i].regions;
         EXPECT(epoch(i) == 4 && regions_current_table(r)->ended[0].last == 9);
-        EXPECT(regions_accepts_record(r, 1, 80, 9) && !regions_accepts_record(r, 1, 80, 10));
-        EXPECT(regions_accepts_record(r, 1, 90, 10) && !regions_accepts_record(r, 1, 5, 1));
+        EXPECT(regions_may_accept_replication_record(r, 1, 80, 9) &&
+               !regions_may_accept_replication_record(r, 1, 80, 10));
+        EXPECT(regions_may_accept_replication_record(r, 1, 90, 10) &&
+               !regions_may_accept_replication_record(r, 1, 5, 1));
     }
     out.name = SPAN("eu");
     EXPECT(apply_change(1, out) == ERR_REGION_HOME);
@@ -233,9 +236,9 @@ TEST(region_table_expels)
 
 /* ---- homes ---- */
 
-static enum err move(int at, uint8_t kind, const char *to, struct region_mark mark, int n)
+static enum err move(int at, uint8_t kind, const char *to, struct region_record_stamp mark, int n)
 {
-    struct region_move m = { kind, SPAN("confman/"), span_text(to) };
+    struct region_home_move m = { kind, SPAN("confman/"), span_text(to) };
     struct buf b;
     bool home;
     uint32_t group;
@@ -255,21 +258,22 @@ static uint8_t write_access(int at)
 
 TEST(region_home_moves)
 {
-    struct region_move due;
+    struct region_home_move due;
     setup();
     EXPECT(found(0, "eu") == ERR_OK && add(0, "us") == ERR_OK);
     exchange_gossip(2);
     EXPECT(regions_find_due_home_move(clusters[0].regions, &due) && due.kind == REGION_MOVE_OPEN);
-    EXPECT(move(0, REGION_MOVE_OPEN, "", (struct region_mark){ 1, 100, 1 }, 2) == ERR_OK);
+    EXPECT(move(0, REGION_MOVE_OPEN, "", (struct region_record_stamp){ 1, 100, 1 }, 2) == ERR_OK);
     EXPECT(!regions_find_due_home_move(clusters[0].regions, &due));
-    regions_mark_joined(clusters[1].regions, 1);
-    EXPECT(move(1, REGION_MOVE_HAND, "us", (struct region_mark){ 0 }, 2) == ERR_REGION_ELSEWHERE);
-    EXPECT(move(0, REGION_MOVE_HAND, "us", (struct region_mark){ 2, 100, 2 }, 2) == ERR_OK);
+    regions_mark_local_region_joined(clusters[1].regions, 1);
+    EXPECT(move(1, REGION_MOVE_HAND, "us", (struct region_record_stamp){ 0 }, 2) ==
+           ERR_REGION_ELSEWHERE);
+    EXPECT(move(0, REGION_MOVE_HAND, "us", (struct region_record_stamp){ 2, 100, 2 }, 2) == ERR_OK);
     EXPECT(write_access(0) == REGION_MOVING && write_access(1) == REGION_MOVING);
     EXPECT(!regions_find_due_home_move(clusters[0].regions, &due) &&
            regions_find_due_home_move(clusters[1].regions, &due));
     EXPECT(due.kind == REGION_MOVE_TAKE);
-    EXPECT(move(1, REGION_MOVE_TAKE, "", (struct region_mark){ 3, 90, 1 }, 2) == ERR_OK);
+    EXPECT(move(1, REGION_MOVE_TAKE, "", (struct region_record_stamp){ 3, 90, 1 }, 2) == ERR_OK);
     EXPECT(write_access(0) == REGION_ELSEWHERE && write_access(1) == REGION_WRITABLE);
     struct span key = SPAN("confman/config/a/b");
     EXPECT(regions_home_move_count_at_record(clusters[0].regions, key, 90, 1) == 1);
@@ -284,11 +288,11 @@ TEST(region_home_taken_by_force)
     setup();
     EXPECT(found(0, "eu") == ERR_OK && add(0, "us") == ERR_OK);
     exchange_gossip(2);
-    regions_mark_joined(clusters[1].regions, 1);
-    EXPECT(move(1, REGION_MOVE_FORCE, "", (struct region_mark){ 9, 90, 1 }, 1) == ERR_OK);
+    regions_mark_local_region_joined(clusters[1].regions, 1);
+    EXPECT(move(1, REGION_MOVE_FORCE, "", (struct region_record_stamp){ 9, 90, 1 }, 1) == ERR_OK);
     /* Region 1 has not applied the move yet. */
     EXPECT(write_access(0) == REGION_ELSEWHERE && write_access(1) == REGION_ELSEWHERE);
-    EXPECT(move(1, REGION_MOVE_FORCE, "", (struct region_mark){ 8, 90, 1 }, 2) == ERR_OK);
+    EXPECT(move(1, REGION_MOVE_FORCE, "", (struct region_record_stamp){ 8, 90, 1 }, 2) == ERR_OK);
     EXPECT(write_access(0) == REGION_ELSEWHERE && write_access(1) == REGION_WRITABLE);
     EXPECT(teardown());
 }
@@ -324,7 +328,7 @@ TEST(region_table_outlives_checkpoints)
         EXPECT(send_gossip(i % 2, 1 - i % 2, names[1 - i % 2]) == ERR_OK);
     }
     EXPECT(epoch(0) == 2 && epoch(1) == 2);
-    EXPECT(move(0, REGION_MOVE_OPEN, "", (struct region_mark){ 1, 100, 1 }, 2) == ERR_OK);
+    EXPECT(move(0, REGION_MOVE_OPEN, "", (struct region_record_stamp){ 1, 100, 1 }, 2) == ERR_OK);
     reload(0);
     EXPECT(write_access(0) == REGION_WRITABLE);
     EXPECT(teardown());
@@ -366,8 +370,8 @@ TEST(region_rules)
     EXPECT(apply_change(0, c) == ERR_REGION_INSIDE);
     EXPECT(add(0, "us") == ERR_OK);
     exchange_gossip(2);
-    regions_mark_joined(clusters[1].regions, 1);
-    struct region_place p = region_get_key_placement(clusters[1].regions, SPAN("shop/1"));
+    regions_mark_local_region_joined(clusters[1].regions, 1);
+    struct region_key_placement p = region_get_key_placement(clusters[1].regions, SPAN("shop/1"));
     /* "us" may not write yet, because the prefix's existing keys have not arrived from "eu". */
     EXPECT(p.kind == REGION_REPLICATED && p.may == REGION_JOINING);
     struct span eu = SPAN("eu");
@@ -402,9 +406,9 @@ TEST(region_table_upgrade_needs_all_regions_and_stays)
     remove.force = true;
     EXPECT(apply_change(1, remove) == ERR_OK && !send_gossip(1, 0, "eu"));
     EXPECT(regions_are_all_upgraded(clusters[0].regions) &&
-           !regions_removal_reason(clusters[0].regions));
+           !regions_local_region_removal_reason(clusters[0].regions));
     EXPECT(apply_change(1, upgrade) == ERR_OK && !send_gossip(1, 0, "eu"));
     EXPECT(regions_are_all_upgraded(clusters[0].regions) &&
-           regions_removal_reason(clusters[0].regions));
+           regions_local_region_removal_reason(clusters[0].regions));
     EXPECT(teardown());
 }

@@ -45,7 +45,7 @@ struct crdt_part {
 /* A CRDT key with the parts from which its value is merged. */
 struct crdt {
     struct span key;
-    uint8_t type; /* the kind of CRDT (enum region_type) */
+    uint8_t type; /* the kind of CRDT (enum region_merge_policy) */
     struct crdt_part *parts;
     size_t n, cap;
     struct arena *arena;
@@ -78,13 +78,13 @@ bool crdt_compute_merged_value(struct region_state *s, const struct crdt *t, str
  * a part of the key `next`, or with an empty span at the end of a command. If the previous call
  * named a different key, that key's merged value is now written to the store.
  */
-void crdt_flush_pending_recompute(struct region_state *s, struct span next);
+void crdt_store_merged_value_of_previous_key(struct region_state *s, struct span next);
 /* Rewrites `lost`, an internal part of a CRDT value that lost a conflict, as a client operation
  * such as {"add": 5}. Users can then read and redo it from the conflict list. Returns false if
  * there is nothing to report. Set `may_exist` if other regions may still have the part although
  * `won` is empty. */
-bool crdt_part_to_conflict(struct region_state *s, struct entry *lost, const struct entry *won,
-                           bool may_exist);
+bool crdt_rewrite_losing_part_as_client_op(struct region_state *s, struct entry *lost,
+                                           const struct entry *won, bool may_exist);
 
 /* ---- typed_write.c ---- */
 

@@ -11,7 +11,7 @@ struct span crdt_key_from_part_name(struct span name)
 bool crdt_part_from_entry(const struct entry *e, struct span *key, struct crdt_part *out)
 {
     enum { IDS = 1 + 2 * sizeof(uint64_t) };
-    struct take name = { .rest = e->key }, value = { .rest = e->value };
+    struct decoder name = { .rest = e->key }, value = { .rest = e->value };
     *key = decoder_read_bytes(&name, INT32_MAX);
     *out = (struct crdt_part){ .tag = decoder_read_byte(&name, UINT8_MAX) };
     if (name.rest.len < IDS || !span_take(&name.rest, name.rest.len - IDS, &out->text))

@@ -167,7 +167,7 @@ static void record_losing_writers(struct region_state *s, const struct crdt *t)
     }
 }
 
-void crdt_flush_pending_recompute(struct region_state *s, struct span next)
+void crdt_store_merged_value_of_previous_key(struct region_state *s, struct span next)
 {
     struct kv_put put = { .key = s->stale };
     struct kv_delete_result gone;
@@ -236,7 +236,8 @@ static bool continues_winner(const struct region_state *s, const struct entry *l
     uint32_t group = region_entry_group_id(s, lost);
     /* Return false if this region has left the replication group. It then cannot know how much of
      * the counter's total the other regions kept. */
-    if (s->failover_rules && lost->fate == FATE_REVIEW && !region_self_is_in_group(s, group))
+    if (s->failover_rules && lost->fate == FATE_REVIEW &&
+        !region_self_is_in_replication_group(s, group))
         return false;
     if (!s->recovery_rules || lost->fate != FATE_REVIEW || !won->there)
         return lost->fate != FATE_VALID;
@@ -247,8 +248,8 @@ static bool continues_winner(const struct region_state *s, const struct entry *l
     return won->origin == lost->origin;
 }
 
-bool crdt_part_to_conflict(struct region_state *s, struct entry *lost, const struct entry *won,
-                           bool may_exist)
+bool crdt_rewrite_losing_part_as_client_op(struct region_state *s, struct entry *lost,
+                                           const struct entry *won, bool may_exist)
 {
     struct crdt_part p, kept;
     struct span key;

@@ -71,11 +71,13 @@ static enum err transfer_share(struct operation *o, struct span from, struct spa
 static bool may_reclaim(const struct region_state *s, uint32_t group, struct span from)
 {
     const struct region_table *t = state_table(s);
-    for (const struct region_ended *e = t->ended; e < t->ended + t->n_ended; e++)
+    for (const struct region_retired_writer *e = t->ended; e < t->ended + t->n_ended; e++)
         if (e->group == group && region_vector_get(&s->groups[group].applied, e->origin) < e->last)
             return false;
-    bool gone = s->failover_rules ? !region_in_group(t, from, group) : region_find(t, from) < 0;
-    return gone && !regions_proposed_table(s->table) && regions_is_first_in_group(s->table, group);
+    bool gone = s->failover_rules ? !region_is_in_replication_group(t, from, group)
+                                  : region_find_index_by_name(t, from) < 0;
+    return gone && !regions_proposed_table(s->table) &&
+           regions_local_region_is_first_in_group(s->table, group);
 }
 
 static enum err plan_bounded(struct operation *o)
@@ -93,7 +95,7 @@ static enum err plan_bounded(struct operation *o)
         return may_reclaim(o->s, group, other->text)
                    ? transfer_share(o, other->text, o->fresh.region, amount)
                    : ERR_REGION_RECLAIM;
-    return region_in_group(state_table(o->s), other->text, group)
+    return region_is_in_replication_group(state_table(o->s), other->text, group)
                ? transfer_share(o, o->fresh.region, other->text, amount)
                : ERR_REGION_UNKNOWN;
 }
@@ -218,8 +220,8 @@ static enum err plan_parts(struct region_state *s, struct crdt *t, struct span t
 
 /* ---- transactions ---- */
 
-enum err region_resolve_crdt_put(struct region_state *s, struct kv_put *put,
-                                 struct region_verdict *v, struct arena *arena)
+enum err region_rewrite_crdt_put_as_merged_value(struct region_state *s, struct kv_put *put,
+                                                 struct region_verdict *v, struct arena *arena)
 {
     if (!region_table_key_crdt_type(s->table, put->key))
         return ERR_OK;
@@ -239,8 +241,8 @@ enum err region_resolve_crdt_put(struct region_state *s, struct kv_put *put,
     return v->ops > REGION_OPS_MAX ? ERR_REGION_MANY : ERR_OK;
 }
 
-enum err region_resolve_crdt_txn(struct region_state *s, struct kv_txn *txn,
-                                 struct region_verdict *v, struct arena *arena)
+enum err region_rewrite_txn_crdt_ops_as_puts(struct region_state *s, struct kv_txn *txn,
+                                             struct region_verdict *v, struct arena *arena)
 {
     bool holds = kv_compares_hold(s->kv, txn);
     const struct kv_op **branch = holds ? &txn->success : &txn->failure;
@@ -250,13 +252,13 @@ enum err region_resolve_crdt_txn(struct region_state *s, struct kv_txn *txn,
     for (size_t i = 0; i < n && !err; i++) {
         copy[i] = (*branch)[i];
         if (copy[i].type == KV_OP_PUT)
-            err = region_resolve_crdt_put(s, &copy[i].put, v, arena);
+            err = region_rewrite_crdt_put_as_merged_value(s, &copy[i].put, v, arena);
         if (copy[i].type != KV_OP_TXN)
             continue;
         struct kv_txn *inner = ARENA_NEW(arena, struct kv_txn);
         *inner = *copy[i].txn;
         copy[i].txn = inner;
-        err = region_resolve_crdt_txn(s, inner, v, arena);
+        err = region_rewrite_txn_crdt_ops_as_puts(s, inner, v, arena);
     }
     *branch = copy;
     return err;

@@ -36,7 +36,7 @@ void region_vector_set(struct region_vector *v, struct alloc *alloc, uint64_t or
         memmove(v->items + i, v->items + i + 1, (--v->n - i) * sizeof(*v->items));
     }
     if (number)
-        v->items[i] = (struct region_dot){ origin, number };
+        v->items[i] = (struct region_record_id){ origin, number };
 }
 
 void region_vector_close(struct region_vector *v, struct alloc *alloc)
@@ -75,9 +75,9 @@ bool region_vector_decode(struct span *in, struct arena *arena, struct region_ve
     *out = (struct region_vector){ 0 };
     if (!region_read_varint(in, &n) || n > REGION_VECTOR_MAX || n > in->len / DOT_MIN)
         return false;
-    out->items = ARENA_ARRAY(arena, struct region_dot, n);
+    out->items = ARENA_ARRAY(arena, struct region_record_id, n);
     for (; out->n < n; out->n++) {
-        struct region_dot *dot = &out->items[out->n];
+        struct region_record_id *dot = &out->items[out->n];
         if (!span_u64(in, &dot->origin) || !region_read_varint(in, &dot->number) || !dot->number ||
             (out->n && dot[-1].origin >= dot->origin))
             return false;

@@ -7,7 +7,7 @@
 struct check {
     const struct region_state *state;
     struct region_verdict *out;
-    struct region_place first;
+    struct region_key_placement first;
     /* `local` is a region-local key that the request writes. `prefix` and `end` limit the current
      * scan; `end` is empty if the range is unbounded. */
     struct span local, prefix, end;
@@ -23,7 +23,7 @@ static void refuse(struct check *j, enum err err, struct span key)
 
 /* True if only the prefix's home region may write the key. False for the reserved keys that each
  * region writes under its own name. */
-static bool belongs_to_home(struct region_place place, struct span key)
+static bool belongs_to_home(struct region_key_placement place, struct span key)
 {
     if (place.kind != REGION_HOME)
         return false;
@@ -35,13 +35,13 @@ static bool belongs_to_home(struct region_place place, struct span key)
 static bool check_key(struct check *j, struct span key, bool lease)
 {
     struct region_verdict *out = j->out;
-    struct region_place place = region_get_key_placement(j->state->table, key);
+    struct region_key_placement place = region_get_key_placement(j->state->table, key);
     bool ours;
     if (place.kind == REGION_LOCAL) {
         /* The key is still local, but a pending proposal may be about to share its prefix. If so,
          * refuse writes that break the conditions for sharing: only the proposing region may have
          * keys there, and no key may have a lease. */
-        if (region_proposal_replicates_key(j->state->table, key, &ours) && (lease || !ours))
+        if (region_proposed_table_replicates_key(j->state->table, key, &ours) && (lease || !ours))
             refuse(j, lease ? ERR_REGION_LEASE : ERR_REGION_JOINING, key);
         j->local = key;
         return false;
@@ -69,7 +69,7 @@ static bool check_key(struct check *j, struct span key, bool lease)
 
 /* Checks a put and counts its bytes. The replication record carries the stored value even if the
  * request does not (ignore_value). The bytes of a CRDT key are counted later, by
- * region_resolve_crdt_put. */
+ * region_rewrite_crdt_put_as_merged_value. */
 static void check_put(struct check *j, const struct kv_put *put)
 {
     if (!check_key(j, put->key, put->lease != 0) ||
@@ -134,7 +134,8 @@ static bool visit_local(void *context, struct span key, const struct kv_version 
 static void check_delete(struct check *j, const struct kv_delete *d)
 {
     const struct region_table *t = state_table(j->state);
-    const struct region_rule *rule = region_find_prefix_rule_for_key(j->state->table, d->key);
+    const struct region_prefix_rule *rule =
+        region_find_prefix_rule_for_key(j->state->table, d->key);
     size_t before = j->out->ops;
     if (!d->range_end.len) {
         check_key_deletion(j, d->key);
@@ -161,8 +162,8 @@ static void check_delete(struct check *j, const struct kv_delete *d)
  * from the federation is exempt, and keeps serving the data that it has. */
 static void check_read(struct check *j, const struct kv_range *r)
 {
-    struct region_place place = region_get_key_placement(j->state->table, r->key);
-    if (place.may == REGION_ABSENT && !regions_removal_reason(j->state->table) &&
+    struct region_key_placement place = region_get_key_placement(j->state->table, r->key);
+    if (place.may == REGION_ABSENT && !regions_local_region_removal_reason(j->state->table) &&
         ends_within(r->range_end, place.rule))
         refuse(j, ERR_REGION_ABSENT, r->key);
 }
@@ -210,7 +211,7 @@ void region_check_op_allowed(const struct region_state *s, const struct kv_op *o
 bool region_key_will_be_replicated(const struct region_state *s, struct span key)
 {
     bool ours;
-    return s && region_proposal_replicates_key(s->table, key, &ours) && !ours;
+    return s && region_proposed_table_replicates_key(s->table, key, &ours) && !ours;
 }
 
 struct search {

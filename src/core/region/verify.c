@@ -11,8 +11,8 @@
 enum { VERIFY_ATTEMPTS = 3 };
 
 /* True if some region has verified that all regions had this record. */
-static bool is_stable(const struct region_sync *y, const struct verification *v,
-                      struct region_dot dot)
+static bool is_stable(const struct region_sync *y, const struct history_check *v,
+                      struct region_record_id dot)
 {
     bool stable = dot.number <= region_vector_get(&v->theirs.stable, dot.origin) ||
                   dot.number <= region_vector_get(region_stable_version_vector(*y->state, v->group),
@@ -24,8 +24,8 @@ static bool is_stable(const struct region_sync *y, const struct verification *v,
     return stable;
 }
 
-static void ask_for_hash(struct region_sync *y, struct verification *v, struct peer *p,
-                         struct region_dot dot)
+static void ask_for_hash(struct region_sync *y, struct history_check *v, struct peer *p,
+                         struct region_record_id dot)
 {
     v->attempts++;
     v->source_serial = y->exchange.serial + (p == v->source);
@@ -34,10 +34,10 @@ static void ask_for_hash(struct region_sync *y, struct verification *v, struct p
     buf_u8(q, (uint8_t)v->group);
     buf_u64(q, dot.origin);
     buf_varint(q, dot.number);
-    sync_send_exchange_request(y);
+    sync_send_request_to_peer(y);
 }
 
-void history_check_switch_to_source_peer(struct region_sync *y, const struct verification *v)
+void history_check_switch_to_source_peer(struct region_sync *y, const struct history_check *v)
 {
     struct exchange *x = &y->exchange;
     if (!v->source || !x->peer || x->peer == v->source)
@@ -48,14 +48,14 @@ void history_check_switch_to_source_peer(struct region_sync *y, const struct ver
 
 /* Verifies our chain hash of one stream. Returns false while waiting for a reply. `answer` is the
  * hash in the last reply, or 0. */
-static bool verify_stream(struct region_sync *y, struct verification *v, const struct head *h,
+static bool verify_stream(struct region_sync *y, struct history_check *v, const struct head *h,
                           uint64_t answer)
 {
     const struct region_state *s = *y->state;
-    struct region_dot last = {
+    struct region_record_id last = {
         h->origin, region_vector_get(region_applied_version_vector(s, v->group), h->origin)
     };
-    uint64_t chain = region_last_chain_hash(s, v->group, h->origin);
+    uint64_t chain = region_get_hash_of_applied_records(s, v->group, h->origin);
     /* There is nothing to verify if the source region has no more records than we do, if the reply
      * matches our chain hash, or if all regions have confirmed our last record. The same holds if
      * our chain hash is 0, which means that we already found a fork and discarded the records. */
@@ -68,7 +68,7 @@ static bool verify_stream(struct region_sync *y, struct verification *v, const s
     struct span name = region_name_for_writer_id(state_table(s), h->origin);
     struct peer *writer = sync_peer_find(y, name);
     if (!answer && writer && v->attempts < VERIFY_ATTEMPTS &&
-        region_in_group(state_table(s), name, v->group)) {
+        region_is_in_replication_group(state_table(s), name, v->group)) {
         bool reachable = sync_peer_has_same_region_table(y, writer, v->group);
         if (reachable)
             ask_for_hash(y, v, writer, last);
@@ -79,7 +79,7 @@ static bool verify_stream(struct region_sync *y, struct verification *v, const s
     return true;
 }
 
-bool history_check_step(struct region_sync *y, struct verification *v)
+bool history_check_run_step(struct region_sync *y, struct history_check *v)
 {
     struct exchange *x = &y->exchange;
     uint64_t answer = x->answered == MESSAGE_CHAIN ? decoder_read_u64(&x->in) : 0;
@@ -94,9 +94,9 @@ bool history_check_step(struct region_sync *y, struct verification *v)
     return true;
 }
 
-bool history_source_may_have_missed_entry(const struct region_sync *y, const struct verification *v,
-                                          const struct entry *e)
+bool history_check_peer_may_have_missed_entry(const struct region_sync *y,
+                                              const struct history_check *v, const struct entry *e)
 {
     return entry_is_valid(e) && entry_is_in_vector(e, &v->unverified) &&
-           !is_stable(y, v, (struct region_dot){ e->origin, e->number });
+           !is_stable(y, v, (struct region_record_id){ e->origin, e->number });
 }

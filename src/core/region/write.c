@@ -13,8 +13,8 @@ uint64_t region_next_hlc(const struct region_state *s)
     return clock > last ? clock : last + 1;
 }
 
-void region_stamp_new_entry(const struct region_state *s, uint32_t group, uint64_t hlc,
-                            struct entry *e)
+void region_set_entry_timestamp_and_record_id(const struct region_state *s, uint32_t group,
+                                              uint64_t hlc, struct entry *e)
 {
     e->hlc = hlc;
     e->origin = s->table->origin;
@@ -24,10 +24,10 @@ void region_stamp_new_entry(const struct region_state *s, uint32_t group, uint64
 void region_advance_applied_position(struct region_state *s, uint32_t group, uint64_t origin,
                                      const struct region_record *r, struct span bytes)
 {
-    uint32_t index = region_add_stream(s, group, origin);
+    uint32_t index = region_find_or_add_writer_state(s, group, origin);
     struct row *row = &s->rows.items[index];
-    struct region_written written = { group, origin, r->number, row->chain,
-                                      arena_copy(&s->out, bytes) };
+    struct region_applied_record written = { group, origin, r->number, row->chain,
+                                             arena_copy(&s->out, bytes) };
     VEC_PUSH(&s->written, s->alloc, written);
     row->chain = region_extend_hash_chain(row->chain, bytes);
     if (s->rewind_rules && origin == s->table->origin)
@@ -55,12 +55,13 @@ static void find_deps(struct region_state *s, uint32_t group, struct region_vect
     }
 }
 
-struct region_mark region_write_record(struct region_state *s, uint32_t group, uint64_t hlc,
-                                       const struct region_op *ops, size_t n,
-                                       const struct region_write_info *about)
+struct region_record_stamp region_write_replication_record(struct region_state *s, uint32_t group,
+                                                           uint64_t hlc,
+                                                           const struct region_op *ops, size_t n,
+                                                           const struct region_write_info *about)
 {
     struct entry dot;
-    region_stamp_new_entry(s, group, hlc, &dot);
+    region_set_entry_timestamp_and_record_id(s, group, hlc, &dot);
     struct region_record r = { .number = dot.number,
                                .epoch = state_table(s)->epoch,
                                .hlc = hlc,
@@ -77,7 +78,7 @@ struct region_mark region_write_record(struct region_state *s, uint32_t group, u
     region_advance_applied_position(s, group, dot.origin, &r, buf_all(&s->scratch));
     region_vector_close(&r.deps, s->alloc);
     region_record_request_id(s, about->request, kv_revision(s->kv), about->time_ms);
-    return (struct region_mark){ hlc, dot.origin, dot.number };
+    return (struct region_record_stamp){ hlc, dot.origin, dot.number };
 }
 
 struct region_op region_op_from_entry(const struct entry *e)
@@ -106,7 +107,7 @@ static const struct kv_stamp *stamp_key(void *context, struct span key, int64_t 
 void region_write_begin(struct region_state *s, uint32_t group)
 {
     struct entry dot;
-    region_stamp_new_entry(s, group, region_next_hlc(s), &dot);
+    region_set_entry_timestamp_and_record_id(s, group, region_next_hlc(s), &dot);
     s->writing = group;
     s->stamp = region_entry_make_write_stamp(s, group, &dot);
     kv_stamp_with(s->kv, stamp_key, s);
@@ -156,9 +157,10 @@ void region_write_end(struct region_state *s, const struct kv_change *changes, s
             non_kv_item_remove(s, non_kv_item_find(s, REGION_KEY, e.key));
     }
     if (s->markers.n)
-        region_write_auth_record(s, s->stamp.hlc, ops.list.items, ops.list.n, about);
+        region_write_auth_replication_record(s, s->stamp.hlc, ops.list.items, ops.list.n, about);
     else if (ops.list.n)
-        region_write_record(s, s->writing, s->stamp.hlc, ops.list.items, ops.list.n, about);
+        region_write_replication_record(s, s->writing, s->stamp.hlc, ops.list.items, ops.list.n,
+                                        about);
     VEC_CLOSE(&ops.list, s->alloc);
 }
 
@@ -174,11 +176,11 @@ static void replicate_auth(struct region_state *s, enum region_space space, stru
         e.there = e.value.len ? THERE_VALUE : THERE_DELETED;
         e.time_ms = about->time_ms;
         e.author = about->author;
-        region_stamp_new_entry(s, AUTH_GROUP, region_next_hlc(s), &e);
+        region_set_entry_timestamp_and_record_id(s, AUTH_GROUP, region_next_hlc(s), &e);
         struct region_op op = region_op_from_entry(&e);
         non_kv_item_add(s, AUTH_GROUP, &e, region_entry_make_write_stamp(s, AUTH_GROUP, &e));
         revocation_on_local_write(s, &before, &e);
-        region_write_auth_record(s, e.hlc, &op, 1, about);
+        region_write_auth_replication_record(s, e.hlc, &op, 1, about);
     }
     buf_close(&all);
 }
@@ -209,7 +211,8 @@ void region_replicate_auth_change(struct region_state *s, enum region_space spac
 /* ---- replicating keys written before their prefix was shared, or discarded after a fork ---- */
 
 /* Returns the timestamp for a key that is replicated under this rule for the first time. */
-static uint64_t first_timestamp(const struct region_rule *rule, int64_t time_ms, int64_t now_ms)
+static uint64_t first_timestamp(const struct region_prefix_rule *rule, int64_t time_ms,
+                                int64_t now_ms)
 {
     uint64_t hlc = region_hlc(time_ms > 0 && time_ms < now_ms ? time_ms : now_ms);
     return rule->since && hlc <= rule->since ? rule->since + 1 : hlc;
@@ -221,14 +224,14 @@ void region_rereplicate_entry(struct region_state *s, uint8_t space, struct span
     const struct regions *r = s->table;
     struct entry e = region_entry_find(s, space, key);
     uint32_t group = region_entry_group_id(s, &e);
-    const struct region_rule *rule =
+    const struct region_prefix_rule *rule =
         region_entry_find_prefix_rule(s, &e)
             ? region_entry_find_prefix_rule(s, &e)
             : region_find_prefix_rule_for_key(r, space == REGION_KEY ? key : REGION_OWN_RULE);
-    if (!rule || !region_self_is_in_group(s, group))
+    if (!rule || !region_self_is_in_replication_group(s, group))
         return;
-    bool founds =
-        region_must_send_initial_sync(r, rule) && !r->renewing && !regions_is_joining(r, group);
+    bool founds = region_must_send_initial_sync(r, rule) && !r->renewing &&
+                  !regions_local_region_is_joining_group(r, group);
     if (founds && entry_is_user_or_role(&e) && !e.there) {
         region_replicate_auth_change(s, space, key,
                                      &(struct region_write_info){ .time_ms = now_ms });
@@ -239,13 +242,14 @@ void region_rereplicate_entry(struct region_state *s, uint8_t space, struct span
                     ? rule->since + 1
                     : first_timestamp(rule, e.time_ms, now_ms);
     else if (!r->reissuing || e.fate != FATE_REISSUE ||
-             (r->renewing == REGION_END_RESTAMPED && !restamp_entry(s, group, &e, hlc, now_ms)))
+             (r->renewing == REGION_END_RESTAMPED &&
+              !clock_correction_set_entry_timestamp(s, group, &e, hlc, now_ms)))
         return;
     else if (r->renewing == REGION_END_FORKED && s->rewind_rules)
-        failover_epoch_renumber_forked_write(s, &e, now_ms);
-    region_stamp_new_entry(s, group, e.hlc, &e);
+        region_assign_new_version_to_diverged_write(s, &e, now_ms);
+    region_set_entry_timestamp_and_record_id(s, group, e.hlc, &e);
     struct region_op op = region_op_from_entry(&e);
     region_entry_store(s, group, &e);
-    region_write_record(s, group, e.hlc, &op, 1,
-                        &(struct region_write_info){ e.time_ms, e.author, SPAN_NONE });
+    region_write_replication_record(s, group, e.hlc, &op, 1,
+                                    &(struct region_write_info){ e.time_ms, e.author, SPAN_NONE });
 }

@@ -92,7 +92,7 @@ static bool is_being_rolled_out(const struct kv *kv, struct span key, struct are
 {
     struct kv_range_result states = rollout_list_state_records(kv, 0, arena);
     for (size_t i = 0; i < states.n; i++) {
-        if (rollout_state_text_is_final(kv_value(states.items[i])))
+        if (rollout_encoded_state_is_finished(kv_value(states.items[i])))
             continue;
         const struct rollout *r =
             rollout_load(kv, rollout_id_from_state_key(states.items[i]), 0, arena);
@@ -143,7 +143,7 @@ static bool ends_rollout(const struct write *w)
     for (size_t i = 0; w->old && i < w->txn->n_success; i++) {
         const struct kv_op *op = &w->txn->success[i];
         if (op->type == KV_OP_PUT && span_starts(op->put.key, keys_prefix(KEYS_ROLLOUT_STATE)))
-            return rollout_state_text_is_final(op->put.value);
+            return rollout_encoded_state_is_finished(op->put.value);
     }
     return false;
 }
@@ -294,14 +294,14 @@ static bool withdraws_version(const struct kv_version *stored, struct span value
     return false;
 }
 
-bool space_reserve_is_urgent_put(const struct kv *kv, struct span key, struct span value,
-                                 struct arena *arena)
+bool space_reserve_put_may_disable_or_revoke(const struct kv *kv, struct span key,
+                                             struct span value, struct arena *arena)
 {
     switch (keys_find_reserved_prefix(key)) {
     case KEYS_FLAG:
         return flagset_is_flag_switched_off(value, arena);
     case KEYS_ROLLOUT_STATE:
-        return rollout_state_text_is_final(value);
+        return rollout_encoded_state_is_finished(value);
     case KEYS_SECRET:
         return withdraws_version(kv_get(kv, key, 0), value, arena);
     case KEYS_ACCOUNT:
@@ -315,7 +315,7 @@ bool space_reserve_is_urgent_put(const struct kv *kv, struct span key, struct sp
     }
 }
 
-bool space_reserve_is_urgent_delete(struct span key)
+bool space_reserve_delete_may_revoke_access(struct span key)
 {
     int keys = keys_find_reserved_prefix(key);
     return keys == KEYS_ACCOUNT || keys == KEYS_APPROLE || keys == KEYS_POLICY ||

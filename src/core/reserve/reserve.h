@@ -20,6 +20,6 @@ int64_t space_reserve_limit_bytes(enum reserve_class class);
 /* True if a write from another region may switch something off or revoke access. The check allows
  * for the stored value being several writes behind, because earlier writes of the key may still be
  * queued. */
-bool space_reserve_is_urgent_put(const struct kv *kv, struct span key, struct span value,
-                                 struct arena *arena);
-bool space_reserve_is_urgent_delete(struct span key);
+bool space_reserve_put_may_disable_or_revoke(const struct kv *kv, struct span key,
+                                             struct span value, struct arena *arena);
+bool space_reserve_delete_may_revoke_access(struct span key);

@@ -58,7 +58,7 @@ void rollout_encode_client_status(const struct rollout_client *c, struct buf *ou
 bool rollout_decode_and_add_clients(struct rollout_census *c, struct span bytes,
                                     struct arena *arena)
 {
-    struct take t = { .rest = arena_copy(arena, bytes) };
+    struct decoder t = { .rest = arena_copy(arena, bytes) };
     while (t.rest.len && !t.bad) {
         if (c->n == c->cap) {
             c->cap = c->cap ? 2 * c->cap : 16;
@@ -151,24 +151,25 @@ void rollout_sort_and_dedup_clients(struct rollout_census *c, struct arena *aren
 
 /* ---- units ---- */
 
-bool rollout_is_participant(const struct rollout_client *c)
+bool rollout_client_is_participant(const struct rollout_client *c)
 {
     return (c->flags & (ROLLOUT_IS_UNIT | ROLLOUT_IS_GONE)) == ROLLOUT_IS_UNIT;
 }
 
 bool rollout_next_client_group(const struct rollout_state *s, const struct rollout_census *c,
-                               size_t *at, struct rollout_unit *out)
+                               size_t *at, struct rollout_client_group *out)
 {
-    *out = (struct rollout_unit){ .first = NULL };
+    *out = (struct rollout_client_group){ .first = NULL };
     for (; *at < c->n; ++*at) {
         const struct rollout_client *x = &c->clients[*at];
         if (out->first && x->place.bucket != out->place.bucket)
             break;
-        if (!rollout_is_participant(x) || (c->only && x->environment != c->only))
+        if (!rollout_client_is_participant(x) || (c->only && x->environment != c->only))
             continue;
         bool in = rollout_first_wave_for_client(s, x->place) > 0;
         out->first = out->first ? out->first : x;
-        out->place = (struct rollout_place){ x->place.bucket, out->place.waves | x->place.waves };
+        out->place =
+            (struct rollout_client_bucket){ x->place.bucket, out->place.waves | x->place.waves };
         out->in = out->in || in;
         out->speaks = out->speaks || !(x->flags & ROLLOUT_IS_SILENT);
         out->subscribes = out->subscribes || !(x->flags & ROLLOUT_POLLS);
@@ -180,7 +181,7 @@ bool rollout_next_client_group(const struct rollout_state *s, const struct rollo
     return out->first != NULL;
 }
 
-static bool unit_is_running(const struct rollout_unit *u)
+static bool unit_is_running(const struct rollout_client_group *u)
 {
     return u->in && u->speaks && !u->pending && !u->failed;
 }
@@ -208,11 +209,11 @@ static void count_left_units(const struct rollout_state *s, const struct rollout
                              int64_t left[2])
 {
     for (size_t i = 0; i < c->n;) {
-        struct rollout_place place = c->clients[i].place;
+        struct rollout_client_bucket place = c->clients[i].place;
         bool lately = false, connected = false;
         for (; i < c->n && c->clients[i].place.bucket == place.bucket; i++) {
             lately = lately || c->clients[i].flags & ROLLOUT_LEFT_LATELY;
-            connected = connected || rollout_is_participant(&c->clients[i]);
+            connected = connected || rollout_client_is_participant(&c->clients[i]);
         }
         left[rollout_first_wave_for_client(s, place) > 0] += lately && !connected;
     }
@@ -255,7 +256,7 @@ struct rollout_counts rollout_count_client_groups(const struct rollout_state *s,
                                                   const struct rollout_census *c)
 {
     struct rollout_counts k = { 0 };
-    struct rollout_unit u;
+    struct rollout_client_group u;
     int64_t speaking = 0;
     for (size_t i = 0; i < c->n; i++)
         count_client(&c->clients[i], &k);
@@ -278,7 +279,7 @@ struct rollout_counts rollout_count_client_groups(const struct rollout_state *s,
     return k;
 }
 
-static void add_to_tally(struct rollout_tally *t, const struct rollout_unit *u)
+static void add_to_tally(struct rollout_tally *t, const struct rollout_client_group *u)
 {
     t->units++;
     t->in += u->in;
@@ -286,12 +287,13 @@ static void add_to_tally(struct rollout_tally *t, const struct rollout_unit *u)
     t->failed += u->failed != NULL;
 }
 
-void rollout_count_groups_per_wave(const struct rollout_plan *p, const struct rollout_state *s,
-                                   const struct rollout_census *c,
-                                   struct rollout_tally out[ROLLOUT_ALL_WAVES_MAX])
+void rollout_count_client_groups_per_wave(const struct rollout_plan *p,
+                                          const struct rollout_state *s,
+                                          const struct rollout_census *c,
+                                          struct rollout_tally out[ROLLOUT_ALL_WAVES_MAX])
 {
     struct rollout_state end = *s;
-    struct rollout_unit u;
+    struct rollout_client_group u;
     memset(out, 0, ROLLOUT_ALL_WAVES_MAX * sizeof(*out));
     if (end.n_waves)
         end.bounds[end.n_waves - 1] = end.final_goal ? end.final_goal : end.goal;
@@ -309,10 +311,11 @@ static bool is_smaller(const struct rollout_tally *a, const struct rollout_tally
     return a->units != b->units ? a->units < b->units : span_compare(a->name, b->name) < 0;
 }
 
-size_t rollout_count_groups_per_zone(const struct rollout_state *s, const struct rollout_census *c,
-                                     struct rollout_tally *out, size_t max)
+size_t rollout_count_client_groups_per_zone(const struct rollout_state *s,
+                                            const struct rollout_census *c,
+                                            struct rollout_tally *out, size_t max)
 {
-    struct rollout_unit u;
+    struct rollout_client_group u;
     size_t n = 0;
     for (size_t at = 0; rollout_next_client_group(s, c, &at, &u);) {
         size_t i = 0;

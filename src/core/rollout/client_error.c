@@ -12,8 +12,8 @@
  * This leaves room for the error message, because the text that contains both may be truncated. */
 enum { TAG_BYTES_MAX = 160 };
 
-struct span client_error_restrict_to_key_readers(struct span error, struct span key, bool prefix,
-                                                 struct arena *arena)
+struct span client_error_tag_with_required_permission(struct span error, struct span key,
+                                                      bool prefix, struct arena *arena)
 {
     struct buf b;
     buf_open(&b, arena->alloc);
@@ -34,8 +34,8 @@ static size_t find(struct span text, struct span word)
     return at ? (size_t)(at - text.data) : text.len;
 }
 
-struct span client_error_redact_if_denied(struct span text, client_error_allows *allows,
-                                          const void *context, struct arena *arena)
+struct span client_error_redact_unless_authorized(struct span text, client_error_allows *allows,
+                                                  const void *context, struct arena *arena)
 {
     struct span head = span_of(text.data, find(text, SPAN(TAG_WORDS ROLLOUT_ROOT)));
     if (head.len == text.len)

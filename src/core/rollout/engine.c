@@ -136,8 +136,9 @@ static bool is_blocked(struct step_context *x, bool baked, bool *writes)
         x->m->pending_ms = pending == n ? 0 : x->f->now_ms;
     if (holds == n && x->f->now_ms - x->m->pending_ms >= ROLLOUT_PENDING_MAX_MS)
         holds = pending;
-    *writes = holds < n && rollout_hold_for_gate(x->s, rollout_gate_name(kind_at(x->r, holds)),
-                                                 span_text(gate_reason(x, holds)), x->f->wall_ms);
+    *writes =
+        holds < n && rollout_put_on_hold_for_gate(x->s, rollout_gate_name(kind_at(x->r, holds)),
+                                                  span_text(gate_reason(x, holds)), x->f->wall_ms);
     return holds < n || pending < n;
 }
 
@@ -157,7 +158,8 @@ static bool continue_rollout(struct step_context *x)
 static bool fill_wave(struct step_context *x)
 {
     struct rollout_state *s = x->s;
-    int64_t bound = rollout_max_bucket_for_restart_limit(&x->r->plan, s, x->f->census, x->arena);
+    int64_t bound =
+        rollout_max_hash_bucket_within_restart_limit(&x->r->plan, s, x->f->census, x->arena);
     bool writes = bound > rollout_current_wave_bound(s) || s->skip;
     if (!writes)
         return continue_rollout(x);
@@ -175,14 +177,14 @@ static bool fill_wave(struct step_context *x)
 
 static void set_goal(struct step_context *x, int64_t goal)
 {
-    int64_t stop = rollout_next_bucket_to_pause_at(&x->r->plan, x->s, x->f->census);
+    int64_t stop = rollout_find_hash_bucket_of_next_pause(&x->r->plan, x->s, x->f->census);
     x->s->goal = stop < goal ? stop : goal;
     x->s->final_goal = stop < goal ? goal : 0;
 }
 
 /* Resumes adding clients to a wave that was paused before it reached its full size. A wave pauses
  * to give an observation period to an environment whose clients missed an earlier, smaller wave
- * (rollout_next_bucket_to_pause_at). */
+ * (rollout_find_hash_bucket_of_next_pause). */
 static bool continue_wave(struct step_context *x)
 {
     set_goal(x, x->s->final_goal);
@@ -228,8 +230,8 @@ static bool open_wave(struct step_context *x)
     for (size_t i = 0; i < x->f->n_regions && !goal; i++)
         goal = adopt_wave(x, &x->f->regions[i]);
     if (!goal && !s->skip)
-        return rollout_hold_for_gate(s, "wave", SPAN("no connected client matches the next wave"),
-                                     x->f->wall_ms);
+        return rollout_put_on_hold_for_gate(
+            s, "wave", SPAN("no connected client matches the next wave"), x->f->wall_ms);
     goal = pick_remote_canaries(x, goal);
     s->bounds[s->n_waves++] = 0;
     set_goal(x, goal ? goal : ROLLOUT_BOUND_ALL * rollout_wave_fraction(w) / ROLLOUT_SHARE_SCALE);
@@ -272,7 +274,7 @@ static struct rollout_selection limit_refill(const struct step_context *x,
     int64_t bound = x->s->bounds[wave];
     grown.bounds[wave] = 0;
     int64_t paced =
-        rollout_max_bucket_for_restart_limit(&x->r->plan, &grown, x->f->census, x->arena);
+        rollout_max_hash_bucket_within_restart_limit(&x->r->plan, &grown, x->f->census, x->arena);
     if (paced >= bound || !(old->limited >> wave & 1))
         return kept;
     if (kept.limits[wave] > paced)
@@ -293,8 +295,8 @@ static bool refill_wave(struct step_context *x)
     struct rollout_state *s = x->s;
     struct rollout_state grown;
     if (!s->roster.vacated || !reselect_wave(x, &grown))
-        return rollout_hold_for_gate(s, "wave", SPAN("no unit of this wave is left"),
-                                     x->f->wall_ms);
+        return rollout_put_on_hold_for_gate(s, "wave", SPAN("no unit of this wave is left"),
+                                            x->f->wall_ms);
     s->selection = limit_refill(x, grown);
     set_goal(x, grown.goal);
     return fill_wave(x);

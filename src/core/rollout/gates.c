@@ -221,8 +221,8 @@ static bool hosts_pattern(const struct rollout_census *c, bool in, struct buf *o
     buf_u8(out, '(');
     for (size_t i = 0; i < c->n && n < ROLLOUT_HOSTS_MAX; i++) {
         const struct rollout_client *x = &c->clients[i];
-        bool skips =
-            !rollout_is_participant(x) || !x->host.len || in != !!(x->flags & ROLLOUT_DELIVERED);
+        bool skips = !rollout_client_is_participant(x) || !x->host.len ||
+                     in != !!(x->flags & ROLLOUT_DELIVERED);
         for (size_t k = 0; k < n && !skips; k++)
             skips = span_equal(told[k], x->host);
         if (skips)
@@ -262,7 +262,8 @@ static struct rollout_gate_result evaluate_samples(const struct rollout_gate *g,
     double min = rollout_parse_double(g->min), max = rollout_parse_double(g->max), nearest = NAN;
     bool unknown = false;
     for (uint32_t i = 0; i < (scalar ? 1 : result->n); i++) {
-        double v = sample_of(scalar ? result : rollout_get_list(&result->items[i], "value"));
+        double v =
+            sample_of(scalar ? result : rollout_get_json_list_field(&result->items[i], "value"));
         if (v > max)
             return rollout_make_gate_result(ROLLOUT_BREAKS, "%g is above %g", v, max);
         if (v < min)
@@ -293,7 +294,7 @@ static struct rollout_gate_result read_query(const struct rollout_gate *g, int s
             ROLLOUT_HOLDS, "the query gives a %.*s, not a vector or a scalar", SPAN_ARG(type));
     /* Hold the rollout if the query result may be based on incomplete data. Prometheus reports that
      * with warnings, and VictoriaMetrics with isPartial. */
-    const struct jdoc *warnings = rollout_get_list(o, "warnings");
+    const struct jdoc *warnings = rollout_get_json_list_field(o, "warnings");
     if (warnings->n || jdoc_get_bool(o, "isPartial")) {
         bool explained = warnings->n && warnings->items->type == JDOC_STRING;
         return rollout_make_gate_result(
@@ -301,7 +302,7 @@ static struct rollout_gate_result read_query(const struct rollout_gate *g, int s
             SPAN_ARG(explained ? warnings->items->text : SPAN("")));
     }
     struct rollout_gate_result a =
-        evaluate_samples(g, rollout_get_list(data, "result"), span_is(type, "scalar"));
+        evaluate_samples(g, rollout_get_json_list_field(data, "result"), span_is(type, "scalar"));
     a.understood = true;
     return a;
 }
@@ -330,6 +331,6 @@ struct rollout_gate_result rollout_gate_parse_response(const struct rollout_gate
 {
     if (span_starts(body, SPAN("\xef\xbb\xbf")))
         body = span_from(body, 3);
-    const struct jdoc *o = rollout_parse_object(body, arena);
+    const struct jdoc *o = rollout_parse_json_object(body, arena);
     return g->kind == ROLLOUT_QUERY ? read_query(g, status, o) : read_hook(status, o);
 }

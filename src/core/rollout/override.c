@@ -3,7 +3,7 @@
  * sees them. */
 #include "core/rollout/rollout.h"
 
-struct span rollout_override_key_for_flag(struct span key, struct keys_buffer *buffer)
+struct span rollout_flag_key_to_override_key(struct span key, struct keys_buffer *buffer)
 {
     struct span root = keys_prefix(KEYS_PENDING), rest = span_from(key, KEYS_RESERVED.len);
     if (root.len + rest.len > KEYS_BUFFER_BYTES)
@@ -13,7 +13,7 @@ struct span rollout_override_key_for_flag(struct span key, struct keys_buffer *b
     return buffer->key = span_of(buffer->bytes, root.len + rest.len);
 }
 
-struct span rollout_flag_key_for_override(struct span pending, struct keys_buffer *buffer)
+struct span rollout_override_key_to_flag_key(struct span pending, struct keys_buffer *buffer)
 {
     if (!span_starts(pending, ROLLOUT_OVERRIDES) || pending.len > KEYS_BUFFER_BYTES)
         return SPAN_NONE;
@@ -39,6 +39,6 @@ const struct kv_version *rollout_find_local_flag_override(const struct rollout_v
     struct keys_buffer buffer;
     if (!v || !v->set->n_overrides || !span_starts(key, keys_prefix(KEYS_FLAG)))
         return NULL;
-    struct span pending = rollout_override_key_for_flag(key, &buffer);
+    struct span pending = rollout_flag_key_to_override_key(key, &buffer);
     return pending.len ? kv_get(v->kv, pending, v->revision) : NULL;
 }

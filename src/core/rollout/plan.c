@@ -116,8 +116,8 @@ static void parse_waves(struct plan_parser *r, const struct jdoc *list)
         const struct jdoc *o = &list->items[p->n_waves];
         struct rollout_wave *w = &p->waves[p->n_waves++];
         parse_wave(r, o, w);
-        require(r, r->stored || p->n_waves == list->n || !rollout_wave_covers_all(w), o,
-                "reaches everybody, so it must be the last wave");
+        require(r, r->stored || p->n_waves == list->n || !rollout_wave_has_no_targeting_limits(w),
+                o, "reaches everybody, so it must be the last wave");
         require(r, !w->each.len || span_equal(w->each, rollout_zone_label(p)), o,
                 "all waves with each must name the same label");
     }
@@ -255,8 +255,8 @@ static bool read_changes(const struct jdoc *list, struct arena *arena, struct ro
         c->key = arena_format_span(arena, ROLLOUT_ROOT "%.*s", SPAN_ARG(key));
         c->flag = span_starts(c->key, keys_prefix(KEYS_FLAG));
         c->deletes = span_is(jdoc_get_text(o, "op"), "delete");
-        c->version = rollout_get_number(o, "version");
-        c->crc = rollout_get_number(o, "crc");
+        c->version = rollout_get_json_number_field(o, "version");
+        c->crc = rollout_get_json_number_field(o, "crc");
         bool known =
             c->flag ? c->version && !c->deletes : span_starts(c->key, keys_prefix(KEYS_CONFIG));
         if (!known || key.len > KEY_MAX || (p->n_changes && span_compare(c[-1].key, c->key) >= 0))
@@ -276,21 +276,21 @@ static void read_environments(const struct jdoc *list, struct arena *arena, stru
 bool rollout_plan_decode(struct span text, struct arena *arena, struct rollout_plan *out)
 {
     const struct jdoc *o =
-        text.len <= ROLLOUT_PLAN_BYTES_MAX ? rollout_parse_object(text, arena) : NULL;
+        text.len <= ROLLOUT_PLAN_BYTES_MAX ? rollout_parse_json_object(text, arena) : NULL;
     struct plan_parser r = { .plan = out, .arena = arena, .stored = true };
     rollout_plan_set_defaults(out);
     for (uint32_t i = 0; o && i < o->n; i++)
         parse_field(&r, &o->items[i]);
     out->seed = jdoc_get_text(o, "seed");
     out->change_log = jdoc_get_text(o, "change_log");
-    out->draft = rollout_get_number(o, "draft");
-    out->approvals = rollout_get_number(o, "approvals");
+    out->draft = rollout_get_json_number_field(o, "draft");
+    out->approvals = rollout_get_json_number_field(o, "approvals");
     out->guarded = jdoc_get_bool(o, "guarded");
     out->confirmed = jdoc_get_bool(o, "confirmed");
     out->forced = jdoc_get_bool(o, "forced");
-    read_environments(rollout_get_list(o, "environments"), arena, out);
+    read_environments(rollout_get_json_list_field(o, "environments"), arena, out);
     return !r.why && out->seed.len <= KEY_MAX &&
-           read_changes(rollout_get_list(o, "changes"), arena, out);
+           read_changes(rollout_get_json_list_field(o, "changes"), arena, out);
 }
 
 /* ---- writing ---- */
@@ -399,7 +399,7 @@ const char *rollout_gate_name(enum rollout_gate_kind kind)
     return names[kind];
 }
 
-bool rollout_wave_covers_all(const struct rollout_wave *w)
+bool rollout_wave_has_no_targeting_limits(const struct rollout_wave *w)
 {
     return !w->where && !w->count && !w->share && !w->each.len;
 }
@@ -424,7 +424,7 @@ static void where_name(const struct jdoc *where, struct buf *out)
 const char *rollout_wave_name(const struct rollout_wave *w, struct arena *arena)
 {
     struct buf b;
-    if (rollout_wave_covers_all(w))
+    if (rollout_wave_has_no_targeting_limits(w))
         return w->flags ? "all users" : "everybody";
     buf_open(&b, arena->alloc);
     if (w->count && !w->flags)
@@ -462,7 +462,7 @@ int64_t rollout_approvals_needed(const struct rollout_plan *p)
     return most;
 }
 
-bool rollout_accepts_reports_from(const struct rollout_plan *p, struct span user)
+bool rollout_accepts_client_reports_from_user(const struct rollout_plan *p, struct span user)
 {
     for (uint32_t i = 0; p->reporters && user.len && i < p->reporters->n; i++) {
         struct span name = p->reporters->items[i].text;

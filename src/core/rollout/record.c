@@ -14,7 +14,7 @@ double rollout_parse_double(struct span number)
     return end == text + number.len ? out : NAN;
 }
 
-const struct jdoc *rollout_parse_object(struct span text, struct arena *arena)
+const struct jdoc *rollout_parse_json_object(struct span text, struct arena *arena)
 {
     struct jdoc *o;
     struct jdoc_fault fault;
@@ -26,7 +26,7 @@ bool rollout_parse_int_in_range(const struct jdoc *v, int64_t min, int64_t max, 
     return jdoc_to_uint(v, out) && *out >= min && *out <= max;
 }
 
-int64_t rollout_get_number(const struct jdoc *o, const char *name)
+int64_t rollout_get_json_number_field(const struct jdoc *o, const char *name)
 {
     int64_t out;
     return rollout_parse_int_in_range(jdoc_get_typed(o, name, JDOC_NUMBER), 0, INT64_MAX / 2, &out)
@@ -34,7 +34,7 @@ int64_t rollout_get_number(const struct jdoc *o, const char *name)
                : 0;
 }
 
-const struct jdoc *rollout_get_list(const struct jdoc *o, const char *name)
+const struct jdoc *rollout_get_json_list_field(const struct jdoc *o, const char *name)
 {
     static const struct jdoc empty = { .type = JDOC_ARRAY };
     const struct jdoc *v = jdoc_get_typed(o, name, JDOC_ARRAY);

@@ -12,7 +12,7 @@ struct span rollout_region_report_key(struct span region, int64_t id, struct are
 
 static int64_t count_in(const struct jdoc *o, const char *name)
 {
-    int64_t n = rollout_get_number(o, name);
+    int64_t n = rollout_get_json_number_field(o, name);
     return n < INT32_MAX ? n : INT32_MAX;
 }
 
@@ -21,15 +21,16 @@ struct rollout_region_report rollout_region_report_load(const struct kv *kv, str
                                                         struct arena *arena)
 {
     const struct kv_version *v = kv_get(kv, rollout_region_report_key(region, id, arena), revision);
-    const struct jdoc *o = v ? rollout_parse_object(arena_copy(arena, kv_value(v)), arena) : NULL;
+    const struct jdoc *o =
+        v ? rollout_parse_json_object(arena_copy(arena, kv_value(v)), arena) : NULL;
     struct rollout_region_report s = {
         .tally = { region, count_in(o, "units"), count_in(o, "in"), count_in(o, "running"),
                    count_in(o, "failed") },
         .revision = v ? v->mod_revision : 0,
         .wave = count_in(o, "wave"),
-        .bound = rollout_get_number(o, "bound"),
-        .goal = rollout_get_number(o, "next_goal") % (ROLLOUT_BOUND_ALL + 1),
-        .canary = rollout_get_number(o, "next_canary") % (ROLLOUT_BOUND_ALL + 1),
+        .bound = rollout_get_json_number_field(o, "bound"),
+        .goal = rollout_get_json_number_field(o, "next_goal") % (ROLLOUT_BOUND_ALL + 1),
+        .canary = rollout_get_json_number_field(o, "next_canary") % (ROLLOUT_BOUND_ALL + 1),
         .units = count_in(o, "units_then"),
         .others = count_in(o, "others_then"),
         .why = jdoc_get_text(o, "why"),
@@ -79,7 +80,7 @@ void rollout_keep_worse_gate_result(struct rollout_gate_result *a, struct rollou
  * there is no such group, or if it is first in line for the wave anyway. */
 static int64_t find_canary(const struct rollout_state *s, const struct rollout_census *c)
 {
-    struct rollout_unit u;
+    struct rollout_client_group u;
     bool silent = false;
     for (size_t at = 0; rollout_next_client_group(s, c, &at, &u);) {
         if (!(u.place.waves >> s->n_waves & 1))

@@ -12,7 +12,7 @@ struct registration {
     const struct kv_version *record; /* the current version in the store */
 };
 
-void rollout_service_index_clear(struct rollout_registry *g)
+void rollout_service_index_clear(struct rollout_service_index *g)
 {
     struct alloc *alloc = g->records.alloc;
     for (size_t i = 0; i < g->records.cap; i++)
@@ -27,7 +27,7 @@ void rollout_service_index_clear(struct rollout_registry *g)
 
 /* Adds a registry record to the index. It replaces an earlier record only if the same user wrote
  * both. */
-static void add(struct rollout_registry *g, const struct kv *kv, uint64_t hash,
+static void add(struct rollout_service_index *g, const struct kv *kv, uint64_t hash,
                 const struct kv_version *v)
 {
     struct registration *first = map_get(&g->records, hash), *r = first;
@@ -41,7 +41,7 @@ static void add(struct rollout_registry *g, const struct kv *kv, uint64_t hash,
     r->record = v;
 }
 
-static void drop(struct rollout_registry *g, uint64_t hash, const struct kv_version *v)
+static void drop(struct rollout_service_index *g, uint64_t hash, const struct kv_version *v)
 {
     struct registration *first = map_get(&g->records, hash), **at = &first;
     while (*at && (*at)->record != v)
@@ -58,7 +58,7 @@ static void drop(struct rollout_registry *g, uint64_t hash, const struct kv_vers
 }
 
 /* Adds or removes a record in the index. Most records name no client and are skipped unparsed. */
-static void index_record(struct rollout_registry *g, const struct kv *kv,
+static void index_record(struct rollout_service_index *g, const struct kv *kv,
                          const struct kv_version *v, bool there)
 {
     struct span mark = SPAN("\"client\"");
@@ -66,7 +66,7 @@ static void index_record(struct rollout_registry *g, const struct kv *kv,
     if (!memmem(v->value, v->value_size, mark.data, mark.len))
         return;
     arena_open(&scratch, g->records.alloc);
-    const struct jdoc *o = rollout_parse_object(kv_value(v), &scratch);
+    const struct jdoc *o = rollout_parse_json_object(kv_value(v), &scratch);
     uint64_t hash = hash_of(jdoc_get_text(o, "client"), jdoc_get_text(o, "instance"));
     if (there)
         add(g, kv, hash, v);
@@ -75,7 +75,7 @@ static void index_record(struct rollout_registry *g, const struct kv *kv,
     arena_close(&scratch);
 }
 
-void rollout_service_index_update(struct rollout_registry *g, const struct kv *kv,
+void rollout_service_index_update(struct rollout_service_index *g, const struct kv *kv,
                                   const struct kv_change *c)
 {
     if (!span_starts(kv_key(c->now), keys_prefix(KEYS_SERVICE)))
@@ -86,7 +86,7 @@ void rollout_service_index_update(struct rollout_registry *g, const struct kv *k
         index_record(g, kv, c->now, true);
 }
 
-static void build_index(struct rollout_registry *g, const struct kv *kv)
+static void build_index(struct rollout_service_index *g, const struct kv *kv)
 {
     struct kv_range all = { .key = keys_prefix(KEYS_SERVICE),
                             .range_end = keys_prefix_end(KEYS_SERVICE) };
@@ -105,7 +105,7 @@ const struct kv_version *rollout_find_client_in_registry(struct rollout_index *x
                                                          struct span instance,
                                                          const struct rollout_registrants *trusted)
 {
-    struct rollout_registry *g = rollout_get_service_index(x);
+    struct rollout_service_index *g = rollout_get_service_index(x);
     if (!g->built)
         build_index(g, kv);
     const struct registration *r = map_get(&g->records, hash_of(client, instance));
@@ -128,7 +128,7 @@ struct span rollout_labels_from_registry(struct rollout_index *x, const struct k
     const struct kv_version *v =
         rollout_find_client_in_registry(x, kv, rollout_get_label(labels, SPAN("client")),
                                         rollout_get_label(labels, SPAN("instance")), trusted);
-    const struct jdoc *record = v ? rollout_parse_object(kv_value(v), arena) : NULL;
+    const struct jdoc *record = v ? rollout_parse_json_object(kv_value(v), arena) : NULL;
     if (!record)
         return SPAN_NONE;
     const struct jdoc *meta = jdoc_member(record, SPAN("meta"));

@@ -81,8 +81,8 @@ enum {
  * NULL. */
 const char *rollout_parse_labels_header(struct span header, struct arena *arena, struct span *out);
 /* Builds the labels from a client's hello message. json is an object of strings, or empty. */
-struct span rollout_labels_from_hello(struct span client, struct span instance, struct span json,
-                                      struct arena *arena);
+struct span rollout_build_labels_from_client_hello(struct span client, struct span instance,
+                                                   struct span json, struct arena *arena);
 /* Returns the labels as a JSON object, without "client", "instance" and "boot_id". */
 struct span rollout_labels_to_json(struct span labels, struct arena *arena);
 /* Returns the label's value, or an empty span. */
@@ -159,7 +159,7 @@ void rollout_wave_write_json(struct jsonw *w, const struct rollout_wave *wave);
 void rollout_gate_write_json(struct jsonw *w, const struct rollout_gate *g);
 
 const char *rollout_gate_name(enum rollout_gate_kind kind);
-bool rollout_wave_covers_all(const struct rollout_wave *w);
+bool rollout_wave_has_no_targeting_limits(const struct rollout_wave *w);
 /* Returns a description of the wave, such as "zone b". */
 const char *rollout_wave_name(const struct rollout_wave *w, struct arena *arena);
 /* True if the plan changes any flag (if flags is true) or any config (if it is false). */
@@ -169,7 +169,7 @@ int64_t rollout_approvals_needed(const struct rollout_plan *p);
 /* Returns the checksum of a version's type and value, or 0 for NULL. */
 int64_t rollout_value_checksum(const struct kv_version *v);
 /* True if reports from this user's clients are counted. */
-bool rollout_accepts_reports_from(const struct rollout_plan *p, struct span user);
+bool rollout_accepts_client_reports_from_user(const struct rollout_plan *p, struct span user);
 bool rollout_plan_has_environment(const struct rollout_plan *p, struct span name);
 bool rollout_in_time_window(struct span hours, int64_t wall_ms);
 
@@ -212,7 +212,7 @@ struct rollout_process {
 };
 /* The roster: the client processes that have the rollout's new values, ordered by hash bucket. It
  * is used to detect restarts and disconnections (roster.c). */
-struct rollout_roster {
+struct rollout_tracked_processes {
     const struct rollout_process *items;
     size_t n;
     struct span region; /* the region whose clients these are */
@@ -256,7 +256,7 @@ struct rollout_state {
     /* Numbers of connected client groups with the new values (units) and without them (others) when
      * the current wave last grew. */
     int64_t units, others;
-    struct rollout_roster roster;
+    struct rollout_tracked_processes roster;
     int64_t since_ms; /* when the phase began */
     /* The reason for the phase, and the name of the gate that holds the rollout or rolled it
      * back. */
@@ -270,7 +270,7 @@ struct rollout_state {
 bool rollout_state_decode(struct span text, struct arena *arena, struct rollout_state *out);
 struct span rollout_state_encode(const struct rollout_state *s, struct arena *arena);
 /* True if the stored state is done or undone. Checks only the start of the text. */
-bool rollout_state_text_is_final(struct span state);
+bool rollout_encoded_state_is_finished(struct span state);
 /* Returns how long the rollout has been held or paused, or -1 if it is neither. */
 int64_t rollout_stalled_ms(const struct rollout_state *s, int64_t wall_ms);
 /* Sets the phase, which may be unchanged, and logs the event. */
@@ -322,24 +322,25 @@ const struct rollout *rollout_set_find(const struct rollout_set *s, int64_t id);
 /* Returns the active rollout that changes this key, or NULL. */
 const struct rollout *rollout_find_by_changed_key(const struct rollout_set *s, struct span key);
 /* True if a write to this key could change the set of active rollouts. */
-bool rollout_key_affects_active_set(const struct rollout_set *s, struct span key);
+bool rollout_key_may_affect_active_rollouts(const struct rollout_set *s, struct span key);
 /* Returns the id of an older rollout that r must wait for, or 0. */
 int64_t rollout_find_blocking_rollout_id(const struct rollout_set *s, const struct rollout *r);
 
 /* ---- choosing the value for a caller ---- */
 
-struct rollout_place {
+struct rollout_client_bucket {
     uint32_t bucket;
     uint64_t waves; /* bit mask of the waves that match the caller */
 };
 /* Computes a caller's hash bucket and the waves that match its labels. A caller without labels gets
  * the highest bucket and matches only the waves that cover all clients. */
-struct rollout_place rollout_compute_client_bucket(const struct rollout_plan *p, struct span labels,
-                                                   struct span region);
+struct rollout_client_bucket rollout_compute_client_bucket(const struct rollout_plan *p,
+                                                           struct span labels, struct span region);
 /* Returns the first wave (counted from 1) that gives the caller the new values, or 0 if none
  * does. */
-size_t rollout_first_wave_for_client(const struct rollout_state *s, struct rollout_place place);
-bool rollout_flag_waves_started(const struct rollout_plan *p, const struct rollout_state *s);
+size_t rollout_first_wave_for_client(const struct rollout_state *s,
+                                     struct rollout_client_bucket place);
+bool rollout_has_started_flag_waves(const struct rollout_plan *p, const struct rollout_state *s);
 
 struct rollout_view {
     const struct rollout_set *set;
@@ -353,12 +354,14 @@ struct rollout_view rollout_make_client_view(const struct rollout_set *s, const 
 /* Returns the version that the caller gets instead of the stored version of a config or flag. A
  * NULL version, as argument or result, means that the key does not exist. In all functions that
  * take a view, it may be NULL if no rollout is active. */
-const struct kv_version *rollout_select_version(const struct rollout_view *v, struct span key,
-                                                const struct kv_version *stored);
-/* Applies rollout_select_version to the result of a range read of configs. */
-void rollout_apply_view_to_range(const struct rollout_view *v, const struct kv_range *range,
-                                 struct arena *arena, struct kv_range_result *found);
-/* Returns the maximum number of items that rollout_apply_view_to_range can remove. */
+const struct kv_version *rollout_select_key_version_for_client(const struct rollout_view *v,
+                                                               struct span key,
+                                                               const struct kv_version *stored);
+/* Applies rollout_select_key_version_for_client to the result of a range read of configs. */
+void rollout_apply_client_view_to_range_result(const struct rollout_view *v,
+                                               const struct kv_range *range, struct arena *arena,
+                                               struct kv_range_result *found);
+/* Returns the maximum number of items that rollout_apply_client_view_to_range_result can remove. */
 size_t rollout_count_staged_deletes(const struct rollout_view *v);
 
 /* ---- local overrides: flags that are switched off in this region only ---- */
@@ -367,36 +370,37 @@ enum { FLAG_OVERRIDES_MAX = 1000, FLAG_OVERRIDES_PER_REQUEST = 50 };
 #define ROLLOUT_OVERRIDES SPAN("confman/pending/flag/")
 /* Returns the key of a flag's region-local override: "confman/pending/X" for the flag key
  * "confman/X". Returns an empty span if the result would be too long. */
-struct span rollout_override_key_for_flag(struct span key, struct keys_buffer *buffer);
+struct span rollout_flag_key_to_override_key(struct span key, struct keys_buffer *buffer);
 /* Given the key of a region-local flag override, returns the key of the flag. Returns an empty span
  * for any other key. */
-struct span rollout_flag_key_for_override(struct span pending, struct keys_buffer *buffer);
+struct span rollout_override_key_to_flag_key(struct span pending, struct keys_buffer *buffer);
 struct kv_range_result rollout_list_local_flag_overrides(const struct kv *kv, int64_t revision,
                                                          struct arena *arena);
 /* Returns the override that switches this flag off in this region, or NULL. An override can exist
- * for a flag that the environment merely inherits. rollout_select_version prefers an override to
- * everything else. */
+ * for a flag that the environment merely inherits. rollout_select_key_version_for_client prefers an
+ * override to everything else. */
 const struct kv_version *rollout_find_local_flag_override(const struct rollout_view *v,
                                                           struct span key);
 
 /* Says which rollout, if any, affects a config or flag version that is returned to a caller. */
-struct rollout_mark {
+struct rollout_version_info {
     struct span key; /* key of the config or flag itself */
     int64_t id;      /* the rollout that changes the key, or 0 */
     int64_t number;  /* version number to report: that of the old value, or 1 for a new key */
     bool staged;     /* true if the new value was served */
     bool local;      /* true if this region's override, which switches the flag off, was served */
 };
-struct rollout_mark rollout_get_served_version_info(const struct rollout_view *v,
-                                                    const struct kv_version *served);
+struct rollout_version_info rollout_get_served_version_info(const struct rollout_view *v,
+                                                            const struct kv_version *served);
 /* Extracts the environment and name from the key of a config or flag, or from its staged key. */
 void rollout_split_key(struct span key, struct span *environment, struct span *name);
 
 /* Builds one flag definition that gives the new definition to the users in the started waves and
  * the old one to all others. Returns an error message, or NULL. */
-const char *rollout_merge_flag_versions(const struct rollout_plan *p, const struct rollout_state *s,
-                                        struct span before, struct span after, struct arena *arena,
-                                        struct span *out);
+const char *rollout_combine_old_and_new_flag(const struct rollout_plan *p,
+                                             const struct rollout_state *s, struct span before,
+                                             struct span after, struct arena *arena,
+                                             struct span *out);
 
 /* ---- the index: the set of active rollouts, updated on every change ---- */
 
@@ -413,7 +417,7 @@ const struct rollout_set *rollout_active_set(const struct rollout_index *x);
  * equals that of rollout_active_set if they did not change. */
 const struct rollout_set *rollout_previous_active_set(const struct rollout_index *x);
 /* Returns the revision since which the set of active rollouts has not changed. */
-int64_t rollout_active_set_mod_revision(const struct rollout_index *x);
+int64_t rollout_get_active_set_change_revision(const struct rollout_index *x);
 /* Returns the rollouts that were active at a revision. The set is empty for a compacted
  * revision. */
 const struct rollout_set *rollout_load_set_at_revision(const struct rollout_index *x,
@@ -421,8 +425,8 @@ const struct rollout_set *rollout_load_set_at_revision(const struct rollout_inde
                                                        struct arena *arena);
 /* Returns synthetic change events, without values, for the flags whose served definition was
  * switched by the last change. */
-size_t rollout_build_flag_events(const struct rollout_index *x, const struct kv *kv,
-                                 struct arena *arena, struct kv_change **out);
+size_t rollout_build_flag_change_events(const struct rollout_index *x, const struct kv *kv,
+                                        struct arena *arena, struct kv_change **out);
 /* The users whose service registrations can belong to a client. */
 struct rollout_registrants {
     /* The user that the client authenticated as; that user's registration is preferred. */
@@ -482,21 +486,22 @@ struct rollout_client {
     struct span client, instance, host, error;
     struct span user; /* the user who reported the error; empty without authentication */
     struct span zone; /* value of the zone label, or of the label named by a wave's "each" */
-    struct rollout_place place;
+    struct rollout_client_bucket place;
     uint32_t flags;
     int64_t critical_ms; /* how long the client's health check has been critical */
-    uint32_t process;    /* see rollout_process_id */
+    uint32_t process;    /* see rollout_compute_client_process_id */
     int64_t gone_ms;     /* how long ago the client's connection ended */
     /* A nonzero hash of the environment's name; 0 without ROLLOUT_HAS_ENVIRONMENT. */
     uint32_t environment;
 };
-uint32_t rollout_process_id(struct span user, struct span client, struct span instance,
-                            struct span labels);
+uint32_t rollout_compute_client_process_id(struct span user, struct span client,
+                                           struct span instance, struct span labels);
 /* True if an active rollout tracks this process and has not recorded its shutdown. */
 bool rollout_is_process_tracked(const struct rollout_set *s, uint32_t id);
 /* Returns the entry that tracks a client's process, or NULL. */
-const struct rollout_process *rollout_find_tracked_process(const struct rollout_roster *r,
-                                                           const struct rollout_client *c);
+const struct rollout_process *
+rollout_find_tracked_process(const struct rollout_tracked_processes *r,
+                             const struct rollout_client *c);
 void rollout_encode_client_status(const struct rollout_client *c, struct buf *out);
 
 struct rollout_census {
@@ -547,28 +552,30 @@ struct rollout_counts rollout_count_client_groups(const struct rollout_state *s,
                                                   const struct rollout_census *c);
 
 /* Counts of units (groups of clients that switch together) for a wave or a zone.
- * rollout_count_groups_per_wave counts a unit under the first wave that includes it, assuming for
- * future waves that the clients stay the same. */
+ * rollout_count_client_groups_per_wave counts a unit under the first wave that includes it,
+ * assuming for future waves that the clients stay the same. */
 struct rollout_tally {
     struct span name; /* name of the zone or region */
     int64_t units, in, running, failed;
 };
-void rollout_count_groups_per_wave(const struct rollout_plan *p, const struct rollout_state *s,
-                                   const struct rollout_census *c,
-                                   struct rollout_tally out[ROLLOUT_ALL_WAVES_MAX]);
+void rollout_count_client_groups_per_wave(const struct rollout_plan *p,
+                                          const struct rollout_state *s,
+                                          const struct rollout_census *c,
+                                          struct rollout_tally out[ROLLOUT_ALL_WAVES_MAX]);
 /* Counts the units per zone, smallest zone first. Returns max + 1 if there are more than max
  * zones. */
-size_t rollout_count_groups_per_zone(const struct rollout_state *s, const struct rollout_census *c,
-                                     struct rollout_tally *out, size_t max);
+size_t rollout_count_client_groups_per_zone(const struct rollout_state *s,
+                                            const struct rollout_census *c,
+                                            struct rollout_tally *out, size_t max);
 struct rollout_regions {
     const struct span *names; /* the local region first */
     size_t n;
 };
 /* Expands the requested waves, or the defaults if there are none, into the waves to store. Errors:
  * ERR_ROLLOUT_REACHES_NOBODY, ERR_ROLLOUT_INVALID. */
-enum err rollout_waves_expand(struct rollout_plan *p, const struct rollout_census *c,
-                              struct rollout_regions regions, struct arena *arena,
-                              const char **why) MUST_CHECK;
+enum err rollout_expand_requested_waves(struct rollout_plan *p, const struct rollout_census *c,
+                                        struct rollout_regions regions, struct arena *arena,
+                                        const char **why) MUST_CHECK;
 
 /* ---- gates ---- */
 
@@ -638,8 +645,8 @@ bool rollout_compute_next_state(const struct rollout *r, struct rollout_leader_s
                                 struct rollout_state *next);
 /* Puts the rollout on hold because of the given gate and reason. Returns false if it is already on
  * hold for that gate and the stored reason needs no update yet. */
-bool rollout_hold_for_gate(struct rollout_state *s, const char *gate, struct span why,
-                           int64_t wall_ms);
+bool rollout_put_on_hold_for_gate(struct rollout_state *s, const char *gate, struct span why,
+                                  int64_t wall_ms);
 /* rollout_gate_poll_is_due returns true if a query or hook gate should be polled now, and
  * rollout_gate_record_result records the result. */
 bool rollout_gate_poll_is_due(const struct rollout *r, const struct rollout_leader_state *m,
@@ -676,7 +683,7 @@ struct rollout_region_report {
     int64_t canary;
     enum rollout_verdict verdict;
     struct span why;
-    struct rollout_roster roster;
+    struct rollout_tracked_processes roster;
     bool silent; /* the region is not responding; set by the node */
 };
 struct span rollout_region_report_key(struct span region, int64_t id, struct arena *arena);

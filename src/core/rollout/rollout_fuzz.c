@@ -16,7 +16,7 @@ static void step(struct rollout *r, struct span clients, struct arena *arena)
     struct rollout_state next;
     rollout_decode_and_add_clients(&census, clients, arena);
     rollout_sort_and_dedup_clients(&census, arena);
-    rollout_count_groups_per_wave(&r->plan, &r->state, &census, tallies);
+    rollout_count_client_groups_per_wave(&r->plan, &r->state, &census, tallies);
     for (int i = 0; i < 8 && r->state.phase < ROLLOUT_DONE; i++, facts.now_ms += 400000)
         if (rollout_compute_next_state(r, &memory, &facts, arena, &next))
             CHECK(rollout_state_decode(rollout_state_encode(&next, arena), arena, &r->state));

@@ -8,11 +8,11 @@
 /* ---- record.c: fields of stored JSON objects ---- */
 
 /* Parses text as a JSON object, or returns NULL. */
-const struct jdoc *rollout_parse_object(struct span text, struct arena *arena);
+const struct jdoc *rollout_parse_json_object(struct span text, struct arena *arena);
 bool rollout_parse_int_in_range(const struct jdoc *v, int64_t min, int64_t max, int64_t *out);
 /* These getters return 0 or an empty list for a field that is missing or has another type. */
-int64_t rollout_get_number(const struct jdoc *o, const char *name);
-const struct jdoc *rollout_get_list(const struct jdoc *o, const char *name);
+int64_t rollout_get_json_number_field(const struct jdoc *o, const char *name);
+const struct jdoc *rollout_get_json_list_field(const struct jdoc *o, const char *name);
 /* Writes the JSON field only if the value is true. */
 void rollout_write_field_if_true(struct jsonw *w, const char *name, bool truth);
 double rollout_parse_double(struct span number); /* Returns NaN if the text is not a number. */
@@ -35,16 +35,16 @@ int64_t rollout_wave_fraction(const struct rollout_wave *w);
 /* ---- census.c ---- */
 
 /* A unit: the connected clients that share a hash bucket and so get new values together. */
-struct rollout_unit {
+struct rollout_client_group {
     const struct rollout_client *first, *pending, *failed;
-    struct rollout_place place;
+    struct rollout_client_bucket place;
     bool in, speaks, subscribes;
 };
-bool rollout_is_participant(const struct rollout_client *c);
+bool rollout_client_is_participant(const struct rollout_client *c);
 /* Stores the next client group of `c` in *out. *at is the cursor and starts at 0. Returns false at
  * the end. */
 bool rollout_next_client_group(const struct rollout_state *s, const struct rollout_census *c,
-                               size_t *at, struct rollout_unit *out);
+                               size_t *at, struct rollout_client_group *out);
 
 /* Stores in s the numbers of subscribing client groups with and without the new values. */
 void rollout_store_client_group_counts(struct rollout_state *s, const struct rollout_counts *k);
@@ -53,9 +53,10 @@ void rollout_store_client_group_counts(struct rollout_state *s, const struct rol
 
 /* Read and write the field "roster" of a JSON object. An ended rollout keeps only the processes
  * that have restarted or disconnected. */
-struct rollout_roster rollout_decode_tracked_processes(const struct jdoc *parent,
-                                                       struct arena *arena);
-void rollout_encode_tracked_processes(struct jsonw *w, const struct rollout_roster *r, bool ended);
+struct rollout_tracked_processes rollout_decode_tracked_processes(const struct jdoc *parent,
+                                                                  struct arena *arena);
+void rollout_encode_tracked_processes(struct jsonw *w, const struct rollout_tracked_processes *r,
+                                      bool ended);
 /* Updates the tracked processes (s->roster) from the current list of clients. elapsed_ms is the
  * time since the previous list was collected. Returns true if the roster changed. */
 bool rollout_update_tracked_processes(const struct rollout_plan *plan, struct rollout_state *s,
@@ -67,7 +68,7 @@ void rollout_track_new_wave_processes(struct rollout_state *s, const struct roll
                                       struct arena *arena);
 /* Fills in the counts that come from the tracked processes. Returns the number of client groups in
  * which a process has disappeared without a clean shutdown. */
-int64_t rollout_count_tracked_processes(const struct rollout_roster *r,
+int64_t rollout_count_tracked_processes(const struct rollout_tracked_processes *r,
                                         const struct rollout_census *c, struct rollout_counts *k);
 
 /* ---- selection.c ---- */
@@ -75,7 +76,7 @@ int64_t rollout_count_tracked_processes(const struct rollout_roster *r,
 /* True if the wave will include the client once the wave's hash bound is above the client's
  * bucket. */
 bool rollout_wave_includes_client(const struct rollout_state *s, size_t wave,
-                                  struct rollout_place place);
+                                  struct rollout_client_bucket place);
 /* Read and write the fields "limits" and "picks" of a JSON object. */
 bool rollout_decode_client_selection(const struct jdoc *parent, struct rollout_selection *out);
 void rollout_encode_client_selection(struct jsonw *w, const struct rollout_selection *s);
@@ -89,13 +90,15 @@ int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct ro
 /* Returns the hash value at which the current wave must pause for observation, or ROLLOUT_BOUND_ALL
  * for no pause. This keeps an environment from skipping a wave. For example, if it had no clients
  * during the 10% wave, the 50% wave pauses once 10% of its clients have the new values. */
-int64_t rollout_next_bucket_to_pause_at(const struct rollout_plan *p, const struct rollout_state *s,
-                                        const struct rollout_census *c);
+int64_t rollout_find_hash_bucket_of_next_pause(const struct rollout_plan *p,
+                                               const struct rollout_state *s,
+                                               const struct rollout_census *c);
 /* Returns how far the current wave's hash bound can rise without restarting too many instances of
  * one application at once. */
-int64_t rollout_max_bucket_for_restart_limit(const struct rollout_plan *p,
-                                             const struct rollout_state *s,
-                                             const struct rollout_census *c, struct arena *arena);
+int64_t rollout_max_hash_bucket_within_restart_limit(const struct rollout_plan *p,
+                                                     const struct rollout_state *s,
+                                                     const struct rollout_census *c,
+                                                     struct arena *arena);
 
 /* ---- gates.c ---- */
 
@@ -131,14 +134,14 @@ struct rollout_gate_result rollout_evaluate_region_reports(const struct rollout 
 
 /* ---- registry.c: service records indexed by client and instance ---- */
 
-struct rollout_registry {
+struct rollout_service_index {
     /* Maps the hash of a client name and instance to a list of service records, one for each user
      * that registered it. */
     struct map records;
     bool built; /* the index is built on first use */
 };
 /* Frees the index. It is built again on its next use. */
-void rollout_service_index_clear(struct rollout_registry *g);
-void rollout_service_index_update(struct rollout_registry *g, const struct kv *kv,
+void rollout_service_index_clear(struct rollout_service_index *g);
+void rollout_service_index_update(struct rollout_service_index *g, const struct kv *kv,
                                   const struct kv_change *c);
-struct rollout_registry *rollout_get_service_index(struct rollout_index *x);
+struct rollout_service_index *rollout_get_service_index(struct rollout_index *x);

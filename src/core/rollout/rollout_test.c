@@ -105,7 +105,7 @@ static int count_other_readers(void)
 {
     int n = 0;
     for (uint32_t i = 1; i <= 1000; i++) {
-        struct rollout_place place = { i * (UINT32_MAX / 1000), UINT64_MAX };
+        struct rollout_client_bucket place = { i * (UINT32_MAX / 1000), UINT64_MAX };
         n += rollout_first_wave_for_client(&r.state, place) > 0;
     }
     return n;
@@ -227,11 +227,11 @@ TEST(rollout_a_reporter_survives_the_census_whatever_its_error)
     char text[512];
     memset(text, ':', sizeof(text));
     setup(HALF ",\"reporters\":[\"ann\",\"app-*\"]", 0);
-    EXPECT(rollout_accepts_reports_from(&r.plan, SPAN("ann")) &&
-           rollout_accepts_reports_from(&r.plan, SPAN("app-")));
-    EXPECT(!rollout_accepts_reports_from(&r.plan, SPAN("anna")) &&
-           !rollout_accepts_reports_from(&r.plan, SPAN("app")));
-    EXPECT(!rollout_accepts_reports_from(&r.plan, SPAN_NONE));
+    EXPECT(rollout_accepts_client_reports_from_user(&r.plan, SPAN("ann")) &&
+           rollout_accepts_client_reports_from_user(&r.plan, SPAN("app-")));
+    EXPECT(!rollout_accepts_client_reports_from_user(&r.plan, SPAN("anna")) &&
+           !rollout_accepts_client_reports_from_user(&r.plan, SPAN("app")));
+    EXPECT(!rollout_accepts_client_reports_from_user(&r.plan, SPAN_NONE));
     for (size_t i = 0; i < 3 * 3; i++) {
         struct rollout_client c = { .user = span_of(text, lengths[i / 3]),
                                     .error = span_of(text, lengths[1 + i % 3]),
@@ -347,7 +347,8 @@ TEST(rollout_a_mixed_flag_is_one_side_for_each_user)
                     mix;
         setup("\"waves\":[{\"percent\":50,\"flags\":true},{\"flags\":true}]", 0);
         step(1);
-        EXPECT(!rollout_merge_flag_versions(&r.plan, &r.state, sides[0], sides[1], &arena, &mix));
+        EXPECT(
+            !rollout_combine_old_and_new_flag(&r.plan, &r.state, sides[0], sides[1], &arena, &mix));
         for (int user = 0; user < 16; user++) {
             bool in = flag_murmur3(arena_format_span(&arena, "su%d", user), 0) < 1U << 31;
             EXPECT(span_equal(variant_of(mix, user), variant_of(sides[in], user)));
@@ -507,11 +508,11 @@ static void report_again(struct rollout_region_report *own)
 {
     struct rollout_leader_state fresh = { 0 };
     struct span text = rollout_build_region_report(&r, own, &fresh, &facts, &arena);
-    const struct jdoc *o = rollout_parse_object(text, &arena);
+    const struct jdoc *o = rollout_parse_json_object(text, &arena);
     *own = (struct rollout_region_report){
         .revision = 1,
-        .wave = rollout_get_number(o, "wave"),
-        .bound = rollout_get_number(o, "bound"),
+        .wave = rollout_get_json_number_field(o, "wave"),
+        .bound = rollout_get_json_number_field(o, "bound"),
         .verdict = jdoc_get_bool(o, "stop") ? ROLLOUT_BREAKS : ROLLOUT_GOOD,
         .roster = rollout_decode_tracked_processes(o, &arena),
     };

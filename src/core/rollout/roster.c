@@ -34,18 +34,21 @@ static bool read_process(const struct jdoc *list, struct rollout_process *p)
     return true;
 }
 
-struct rollout_roster rollout_decode_tracked_processes(const struct jdoc *parent,
-                                                       struct arena *arena)
+struct rollout_tracked_processes rollout_decode_tracked_processes(const struct jdoc *parent,
+                                                                  struct arena *arena)
 {
-    const struct jdoc *o = jdoc_get(parent, "roster"), *list = rollout_get_list(o, "processes");
-    struct rollout_roster r = { .region = jdoc_get_text(o, "region"),
-                                .grown_ms = rollout_get_number(o, "grown_ms"),
-                                .restarts = (uint32_t)rollout_get_number(o, "restarts"),
-                                .disconnects = (uint32_t)rollout_get_number(o, "disconnects"),
-                                .rebakes = (uint32_t)rollout_get_number(o, "rebakes"),
-                                .partial = jdoc_get_bool(o, "partial"),
-                                .populated = jdoc_get_bool(o, "populated"),
-                                .vacated = jdoc_get_bool(o, "vacated") };
+    const struct jdoc *o = jdoc_get(parent, "roster"),
+                      *list = rollout_get_json_list_field(o, "processes");
+    struct rollout_tracked_processes r = {
+        .region = jdoc_get_text(o, "region"),
+        .grown_ms = rollout_get_json_number_field(o, "grown_ms"),
+        .restarts = (uint32_t)rollout_get_json_number_field(o, "restarts"),
+        .disconnects = (uint32_t)rollout_get_json_number_field(o, "disconnects"),
+        .rebakes = (uint32_t)rollout_get_json_number_field(o, "rebakes"),
+        .partial = jdoc_get_bool(o, "partial"),
+        .populated = jdoc_get_bool(o, "populated"),
+        .vacated = jdoc_get_bool(o, "vacated")
+    };
     if (!list->n || list->n > ROLLOUT_ROSTER_MAX)
         return r;
     struct rollout_process *all = ARENA_ARRAY(arena, struct rollout_process, list->n);
@@ -57,7 +60,8 @@ struct rollout_roster rollout_decode_tracked_processes(const struct jdoc *parent
     return r;
 }
 
-void rollout_encode_tracked_processes(struct jsonw *w, const struct rollout_roster *r, bool ended)
+void rollout_encode_tracked_processes(struct jsonw *w, const struct rollout_tracked_processes *r,
+                                      bool ended)
 {
     if (!r->grown_ms)
         return;
@@ -124,7 +128,7 @@ static struct sighting find_in_census(const struct rollout_census *c,
 }
 
 /* Returns the index of the first process whose bucket is not below the given one. */
-static size_t first_of_unit(const struct rollout_roster *r, uint32_t bucket)
+static size_t first_of_unit(const struct rollout_tracked_processes *r, uint32_t bucket)
 {
     size_t low = 0;
     for (size_t high = r->n; low < high;) {
@@ -137,8 +141,9 @@ static size_t first_of_unit(const struct rollout_roster *r, uint32_t bucket)
     return low;
 }
 
-const struct rollout_process *rollout_find_tracked_process(const struct rollout_roster *r,
-                                                           const struct rollout_client *c)
+const struct rollout_process *
+rollout_find_tracked_process(const struct rollout_tracked_processes *r,
+                             const struct rollout_client *c)
 {
     for (size_t i = first_of_unit(r, c->place.bucket);
          i < r->n && r->items[i].bucket == c->place.bucket; i++)
@@ -147,8 +152,8 @@ const struct rollout_process *rollout_find_tracked_process(const struct rollout_
     return NULL;
 }
 
-uint32_t rollout_process_id(struct span user, struct span client, struct span instance,
-                            struct span labels)
+uint32_t rollout_compute_client_process_id(struct span user, struct span client,
+                                           struct span instance, struct span labels)
 {
     struct span parts[] = { user, client, instance, rollout_get_label(labels, SPAN("boot_id")) };
     uint32_t id = 0;
@@ -160,7 +165,7 @@ uint32_t rollout_process_id(struct span user, struct span client, struct span in
 bool rollout_is_process_tracked(const struct rollout_set *s, uint32_t id)
 {
     for (size_t i = 0; i < s->n; i++) {
-        const struct rollout_roster *r = &s->items[i]->state.roster;
+        const struct rollout_tracked_processes *r = &s->items[i]->state.roster;
         for (size_t k = 0; k < r->n; k++)
             if (r->items[k].id == id && !r->items[k].left_ms &&
                 !(r->items[k].flags & ROLLOUT_WAS_CRITICAL))
@@ -172,7 +177,7 @@ bool rollout_is_process_tracked(const struct rollout_set *s, uint32_t id)
 /* ---- updating ---- */
 
 struct update {
-    struct rollout_roster *roster;
+    struct rollout_tracked_processes *roster;
     struct rollout_process *items; /* a writable copy with room for ROLLOUT_ROSTER_MAX */
     const struct rollout_state *state;
     const struct rollout_inputs *f;
@@ -266,13 +271,13 @@ static void merge_with_successor(struct update *u, size_t at)
 
 static bool is_tracked(const struct update *u, const struct rollout_client *c)
 {
-    return rollout_is_participant(c) && !(c->flags & ROLLOUT_POLLS) &&
+    return rollout_client_is_participant(c) && !(c->flags & ROLLOUT_POLLS) &&
            rollout_first_wave_for_client(u->state, c->place);
 }
 
 static void add(struct update *u, const struct rollout_client *c, uint32_t flags)
 {
-    struct rollout_roster *r = u->roster;
+    struct rollout_tracked_processes *r = u->roster;
     if (r->n == ROLLOUT_ROSTER_MAX) {
         u->changed = u->changed || !r->partial;
         r->partial = true;
@@ -331,7 +336,7 @@ bool rollout_update_tracked_processes(const struct rollout_plan *plan, struct ro
     if (!s->roster.grown_ms)
         return false;
     if (!span_equal(s->roster.region, f->region)) { /* the home region has changed */
-        s->roster = (struct rollout_roster){ .n = 0 };
+        s->roster = (struct rollout_tracked_processes){ .n = 0 };
         return true;
     }
     struct update u = begin_update(s, f, arena);
@@ -410,7 +415,7 @@ static bool is_expected_to_stay(const struct rollout_process *p)
     return !p->left_ms && (!(p->flags & ROLLOUT_JOINED_LATER) || p->flags & ROLLOUT_WAS_HEALTHY);
 }
 
-int64_t rollout_count_tracked_processes(const struct rollout_roster *r,
+int64_t rollout_count_tracked_processes(const struct rollout_tracked_processes *r,
                                         const struct rollout_census *c, struct rollout_counts *k)
 {
     int64_t lost = 0;

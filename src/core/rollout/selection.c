@@ -3,7 +3,7 @@
 #include "core/rollout/rollout_int.h"
 
 bool rollout_wave_includes_client(const struct rollout_state *s, size_t wave,
-                                  struct rollout_place place)
+                                  struct rollout_client_bucket place)
 {
     const struct rollout_selection *x = &s->selection;
     if (!(place.waves >> wave & 1))
@@ -25,8 +25,8 @@ static bool read_pair(const struct jdoc *pair, int64_t max, int64_t *wave, int64
 
 bool rollout_decode_client_selection(const struct jdoc *parent, struct rollout_selection *out)
 {
-    const struct jdoc *limits = rollout_get_list(parent, "limits");
-    const struct jdoc *picks = rollout_get_list(parent, "picks");
+    const struct jdoc *limits = rollout_get_json_list_field(parent, "limits");
+    const struct jdoc *picks = rollout_get_json_list_field(parent, "picks");
     int64_t wave, value;
     *out = (struct rollout_selection){ 0 };
     for (uint32_t i = 0; i < limits->n; i++) {

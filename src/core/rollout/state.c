@@ -11,8 +11,9 @@ const char *rollout_phase_name(enum rollout_phase phase)
 
 static bool read_lists(const struct jdoc *o, struct rollout_state *s)
 {
-    const struct jdoc *bounds = rollout_get_list(o, "bounds"), *log = rollout_get_list(o, "log");
-    const struct jdoc *approvals = rollout_get_list(o, "approvals");
+    const struct jdoc *bounds = rollout_get_json_list_field(o, "bounds"),
+                      *log = rollout_get_json_list_field(o, "log");
+    const struct jdoc *approvals = rollout_get_json_list_field(o, "approvals");
     if (bounds->n > ROLLOUT_ALL_WAVES_MAX || log->n > ROLLOUT_LOG_MAX ||
         approvals->n > ROLLOUT_APPROVALS_MAX)
         return false;
@@ -27,35 +28,36 @@ static bool read_lists(const struct jdoc *o, struct rollout_state *s)
     }
     for (; s->n_log < log->n; s->n_log++) {
         const struct jdoc *e = &log->items[s->n_log];
-        s->log[s->n_log] = (struct rollout_event){ .at_ms = rollout_get_number(e, "at_ms"),
-                                                   .wave = rollout_get_number(e, "wave"),
-                                                   .by = jdoc_get_text(e, "by"),
-                                                   .what = jdoc_get_text(e, "what"),
-                                                   .why = jdoc_get_text(e, "why") };
+        s->log[s->n_log] =
+            (struct rollout_event){ .at_ms = rollout_get_json_number_field(e, "at_ms"),
+                                    .wave = rollout_get_json_number_field(e, "wave"),
+                                    .by = jdoc_get_text(e, "by"),
+                                    .what = jdoc_get_text(e, "what"),
+                                    .why = jdoc_get_text(e, "why") };
     }
     return true;
 }
 
 bool rollout_state_decode(struct span text, struct arena *arena, struct rollout_state *out)
 {
-    const struct jdoc *o = rollout_parse_object(text, arena);
-    *out = (struct rollout_state){ .goal = rollout_get_number(o, "goal"),
-                                   .final_goal = rollout_get_number(o, "final_goal"),
-                                   .units = rollout_get_number(o, "units"),
-                                   .others = rollout_get_number(o, "others"),
+    const struct jdoc *o = rollout_parse_json_object(text, arena);
+    *out = (struct rollout_state){ .goal = rollout_get_json_number_field(o, "goal"),
+                                   .final_goal = rollout_get_json_number_field(o, "final_goal"),
+                                   .units = rollout_get_json_number_field(o, "units"),
+                                   .others = rollout_get_json_number_field(o, "others"),
                                    .roster = rollout_decode_tracked_processes(o, arena),
-                                   .since_ms = rollout_get_number(o, "since_ms"),
+                                   .since_ms = rollout_get_json_number_field(o, "since_ms"),
                                    .why = jdoc_get_text(o, "why"),
                                    .gate = jdoc_get_text(o, "gate"),
                                    .skip = jdoc_get_bool(o, "skip") };
     while (out->phase < ROLLOUT_PHASES &&
            !span_is(jdoc_get_text(o, "state"), rollout_phase_name(out->phase)))
         out->phase++;
-    out->roster.populated = out->roster.populated && rollout_get_list(o, "bounds")->n;
+    out->roster.populated = out->roster.populated && rollout_get_json_list_field(o, "bounds")->n;
     return out->phase < ROLLOUT_PHASES && out->goal <= ROLLOUT_BOUND_ALL &&
            out->final_goal <= ROLLOUT_BOUND_ALL &&
-           (!out->final_goal || rollout_get_list(o, "bounds")->n) && out->units <= INT32_MAX &&
-           out->others <= INT32_MAX && read_lists(o, out) &&
+           (!out->final_goal || rollout_get_json_list_field(o, "bounds")->n) &&
+           out->units <= INT32_MAX && out->others <= INT32_MAX && read_lists(o, out) &&
            rollout_decode_client_selection(o, &out->selection);
 }
 
@@ -65,8 +67,8 @@ struct span rollout_state_encode(const struct rollout_state *s, struct arena *ar
     struct jsonw w = { &b, false };
     buf_open(&b, arena->alloc);
     jsonw_object(&w);
-    /* The "state" field must come first, because rollout_state_text_is_final checks only the start
-     * of the text. */
+    /* The "state" field must come first, because rollout_encoded_state_is_finished checks only the
+     * start of the text. */
     jsonw_put_text_if_set(&w, "state", span_text(rollout_phase_name(s->phase)));
     jsonw_put_array(&w, "bounds");
     for (size_t i = 0; i < s->n_waves; i++)
@@ -101,7 +103,7 @@ struct span rollout_state_encode(const struct rollout_state *s, struct arena *ar
     return arena_take(arena, &b);
 }
 
-bool rollout_state_text_is_final(struct span state)
+bool rollout_encoded_state_is_finished(struct span state)
 {
     return span_starts(state, SPAN("{\"state\":\"done\"")) ||
            span_starts(state, SPAN("{\"state\":\"undone\""));
@@ -151,8 +153,8 @@ static bool reason_needs_update(const struct rollout_state *s, struct span why, 
            (wall_ms < logged_ms || wall_ms - logged_ms >= ROLLOUT_REASON_INTERVAL_MS);
 }
 
-bool rollout_hold_for_gate(struct rollout_state *s, const char *gate, struct span why,
-                           int64_t wall_ms)
+bool rollout_put_on_hold_for_gate(struct rollout_state *s, const char *gate, struct span why,
+                                  int64_t wall_ms)
 {
     if (s->phase == ROLLOUT_HELD && span_is(s->gate, gate) && !reason_needs_update(s, why, wall_ms))
         return false;

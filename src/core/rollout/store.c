@@ -101,7 +101,7 @@ static void load_overrides(struct rollout_set *s, const struct kv *kv, int64_t r
     struct span *keys = all.n ? ARENA_ARRAY(arena, struct span, all.n) : NULL;
     struct keys_buffer buffer;
     for (size_t i = 0; i < all.n; i++)
-        if (rollout_flag_key_for_override(kv_key(all.items[i]), &buffer).len)
+        if (rollout_override_key_to_flag_key(kv_key(all.items[i]), &buffer).len)
             keys[s->n_overrides++] = arena_copy(arena, buffer.key);
     s->overrides = keys;
 }
@@ -117,7 +117,7 @@ static const struct rollout_set *set_load(const struct kv *kv, int64_t revision,
         load_overrides(s, kv, revision, arena);
     }
     for (size_t i = 0; i < states.n && s->n < ROLLOUTS_MAX; i++) {
-        if (rollout_state_text_is_final(kv_value(states.items[i])))
+        if (rollout_encoded_state_is_finished(kv_value(states.items[i])))
             continue;
         struct rollout *r =
             rollout_load(kv, rollout_id_from_state_key(states.items[i]), revision, arena);
@@ -149,7 +149,7 @@ const struct rollout *rollout_find_by_changed_key(const struct rollout_set *s, s
     return NULL;
 }
 
-bool rollout_key_affects_active_set(const struct rollout_set *s, struct span key)
+bool rollout_key_may_affect_active_rollouts(const struct rollout_set *s, struct span key)
 {
     bool touched =
         span_starts(key, SPAN(ROLLOUT_ROOT "rollout")) || span_starts(key, ROLLOUT_OVERRIDES);
@@ -199,7 +199,7 @@ struct rollout_index {
     size_t current_arena;
     const struct rollout_set *now, *before;
     int64_t since;
-    struct rollout_registry registry;
+    struct rollout_service_index registry;
 };
 
 static void reload(struct rollout_index *x, const struct kv *kv, struct span region)
@@ -257,7 +257,7 @@ void rollout_index_apply_changes(struct rollout_index *x, const struct kv *kv, s
     bool touched = false;
     x->before = x->now;
     for (size_t i = 0; i < n; i++) {
-        touched = touched || rollout_key_affects_active_set(x->now, kv_key(changes[i].now));
+        touched = touched || rollout_key_may_affect_active_rollouts(x->now, kv_key(changes[i].now));
         if (x->registry.built)
             rollout_service_index_update(&x->registry, kv, &changes[i]);
     }
@@ -277,12 +277,12 @@ const struct rollout_set *rollout_previous_active_set(const struct rollout_index
     return x->before;
 }
 
-int64_t rollout_active_set_mod_revision(const struct rollout_index *x)
+int64_t rollout_get_active_set_change_revision(const struct rollout_index *x)
 {
     return x->since;
 }
 
-struct rollout_registry *rollout_get_service_index(struct rollout_index *x)
+struct rollout_service_index *rollout_get_service_index(struct rollout_index *x)
 {
     return &x->registry;
 }
@@ -296,8 +296,8 @@ const struct rollout_set *rollout_load_set_at_revision(const struct rollout_inde
     return set_load(kv, revision, x->now->region, arena);
 }
 
-size_t rollout_build_flag_events(const struct rollout_index *x, const struct kv *kv,
-                                 struct arena *arena, struct kv_change **out)
+size_t rollout_build_flag_change_events(const struct rollout_index *x, const struct kv *kv,
+                                        struct arena *arena, struct kv_change **out)
 {
     int64_t revision = kv_revision(kv);
     size_t n = 0, total = x->before->n + x->now->n;
@@ -316,7 +316,8 @@ size_t rollout_build_flag_events(const struct rollout_index *x, const struct kv 
             struct span key = r->plan.changes[k].key;
             const struct kv_version *v = r->plan.changes[k].flag ? kv_get(kv, key, 0) : NULL;
             if (!v || v->mod_revision == revision ||
-                rollout_select_version(&before, key, v) == rollout_select_version(&now, key, v))
+                rollout_select_key_version_for_client(&before, key, v) ==
+                    rollout_select_key_version_for_client(&now, key, v))
                 continue;
             (*out)[n++].now = kv_stand_in(v, revision, arena);
         }

@@ -51,18 +51,20 @@ static uint32_t bucket_of(const struct rollout_plan *p, struct span labels, stru
     return flag_murmur3(span_of(text, len), 0);
 }
 
-struct rollout_place rollout_compute_client_bucket(const struct rollout_plan *p, struct span labels,
-                                                   struct span region)
+struct rollout_client_bucket rollout_compute_client_bucket(const struct rollout_plan *p,
+                                                           struct span labels, struct span region)
 {
-    struct rollout_place out = { labels.len ? bucket_of(p, labels, region) : UINT32_MAX, 0 };
+    struct rollout_client_bucket out = { labels.len ? bucket_of(p, labels, region) : UINT32_MAX,
+                                         0 };
     for (size_t i = 0; i < p->n_waves && !p->waves[i].flags; i++)
         if (labels.len ? matches(p->waves[i].where, labels, region)
-                       : rollout_wave_covers_all(&p->waves[i]))
+                       : rollout_wave_has_no_targeting_limits(&p->waves[i]))
             out.waves |= UINT64_C(1) << i;
     return out;
 }
 
-size_t rollout_first_wave_for_client(const struct rollout_state *s, struct rollout_place place)
+size_t rollout_first_wave_for_client(const struct rollout_state *s,
+                                     struct rollout_client_bucket place)
 {
     for (size_t i = 0; i < s->n_waves; i++)
         if (place.bucket < s->bounds[i] && rollout_wave_includes_client(s, i, place))
@@ -70,7 +72,7 @@ size_t rollout_first_wave_for_client(const struct rollout_state *s, struct rollo
     return 0;
 }
 
-bool rollout_flag_waves_started(const struct rollout_plan *p, const struct rollout_state *s)
+bool rollout_has_started_flag_waves(const struct rollout_plan *p, const struct rollout_state *s)
 {
     return s->n_waves && p->waves[s->n_waves - 1].flags;
 }
@@ -98,8 +100,9 @@ static const struct kv_version *staged(const struct rollout_view *v, const struc
     return kv_get(v->kv, rollout_staged_value_key(r->id, c->flag, c->key, &room), v->revision);
 }
 
-const struct kv_version *rollout_select_version(const struct rollout_view *v, struct span key,
-                                                const struct kv_version *stored)
+const struct kv_version *rollout_select_key_version_for_client(const struct rollout_view *v,
+                                                               struct span key,
+                                                               const struct kv_version *stored)
 {
     const struct kv_version *override = rollout_find_local_flag_override(v, key);
     if (override)
@@ -169,15 +172,17 @@ static void add_created(const struct rollout_view *v, const struct rollout *r,
     found->n = n;
 }
 
-void rollout_apply_view_to_range(const struct rollout_view *v, const struct kv_range *range,
-                                 struct arena *arena, struct kv_range_result *found)
+void rollout_apply_client_view_to_range_result(const struct rollout_view *v,
+                                               const struct kv_range *range, struct arena *arena,
+                                               struct kv_range_result *found)
 {
     if (!v || !v->in || v->stable)
         return;
     const struct kv_version **items = ARENA_ARRAY(arena, const struct kv_version *, found->n + 1);
     size_t n = 0;
     for (size_t i = 0; i < found->n; i++) {
-        items[n] = rollout_select_version(v, kv_key(found->items[i]), found->items[i]);
+        items[n] =
+            rollout_select_key_version_for_client(v, kv_key(found->items[i]), found->items[i]);
         n += items[n] != NULL;
     }
     found->items = items;
@@ -187,14 +192,15 @@ void rollout_apply_view_to_range(const struct rollout_view *v, const struct kv_r
             add_created(v, v->set->items[i], range, arena, found);
 }
 
-struct rollout_mark rollout_get_served_version_info(const struct rollout_view *v,
-                                                    const struct kv_version *served)
+struct rollout_version_info rollout_get_served_version_info(const struct rollout_view *v,
+                                                            const struct kv_version *served)
 {
-    struct rollout_mark m = { .key = kv_key(served), .number = kv_cumulative_version(served) };
+    struct rollout_version_info m = { .key = kv_key(served),
+                                      .number = kv_cumulative_version(served) };
     if (!v)
         return m;
     struct keys_buffer buffer;
-    if (rollout_flag_key_for_override(m.key, &buffer).len) {
+    if (rollout_override_key_to_flag_key(m.key, &buffer).len) {
         const struct kv_version *stored = kv_get(v->kv, buffer.key, v->revision);
         m.number = stored ? kv_cumulative_version(stored) : 0;
         m.local = true;
@@ -210,7 +216,8 @@ struct rollout_mark rollout_get_served_version_info(const struct rollout_view *v
     for (size_t i = 0; r && i < r->plan.n_changes; i++) {
         const struct rollout_change *c = &r->plan.changes[i];
         if (span_equal(span_from(c->key, SPAN(ROLLOUT_ROOT).len), path))
-            return (struct rollout_mark){ c->key, m.id, c->version ? c->version : 1, true, false };
+            return (struct rollout_version_info){ c->key, m.id, c->version ? c->version : 1, true,
+                                                  false };
     }
     UNREACHABLE("this view has served it");
 }
@@ -249,9 +256,10 @@ static void wave_rule(const struct rollout_plan *p, const struct rollout_wave *w
     buf_text(out, "]}");
 }
 
-const char *rollout_merge_flag_versions(const struct rollout_plan *p, const struct rollout_state *s,
-                                        struct span before, struct span after, struct arena *arena,
-                                        struct span *out)
+const char *rollout_combine_old_and_new_flag(const struct rollout_plan *p,
+                                             const struct rollout_state *s, struct span before,
+                                             struct span after, struct arena *arena,
+                                             struct span *out)
 {
     struct buf rule, mix;
     *out = after;

@@ -10,7 +10,7 @@ static const struct rollout_state not_begun;
 
 static int64_t count_matching_units(const struct rollout_census *c, size_t wave)
 {
-    struct rollout_unit u;
+    struct rollout_client_group u;
     int64_t n = 0;
     for (size_t at = 0; rollout_next_client_group(&not_begun, c, &at, &u);)
         n += (int64_t)(u.place.waves >> wave & 1);
@@ -37,13 +37,13 @@ static int64_t bound_for_units(const struct rollout_plan *p, const struct rollou
                                const struct rollout_census *c)
 {
     const struct rollout_wave *w = &p->waves[s->n_waves];
-    if (w->flags || rollout_wave_covers_all(w))
+    if (w->flags || rollout_wave_has_no_targeting_limits(w))
         return ROLLOUT_BOUND_ALL;
     int64_t all = count_matching_units(c, s->n_waves), goal = 0;
     if (!w->count && !w->share)
         return all || is_region(w) ? ROLLOUT_BOUND_ALL : 0;
     int64_t want = planned_units(w, all);
-    struct rollout_unit u;
+    struct rollout_client_group u;
     bool speaks = false;
     for (size_t at = 0; (want > 0 || !speaks) && rollout_next_client_group(s, c, &at, &u);) {
         if (!(u.place.waves >> s->n_waves & 1))
@@ -93,7 +93,7 @@ static int64_t limit_for_units(const struct rollout_wave *w, const struct rollou
                                const struct rollout_census *c)
 {
     int64_t want = planned_units(w, count_matching_units(c, s->n_waves));
-    struct rollout_unit u;
+    struct rollout_client_group u;
     for (size_t at = 0; rollout_next_client_group(s, c, &at, &u);)
         if (u.place.waves >> s->n_waves & 1 && !want--)
             return u.place.bucket;
@@ -108,7 +108,7 @@ static bool pick_units(const struct rollout_wave *w, struct rollout_state *s,
 {
     struct rollout_selection *x = &s->selection;
     int64_t want = planned_units(w, count_matching_units(c, s->n_waves));
-    struct rollout_unit u;
+    struct rollout_client_group u;
     bool speaks = false;
     bool fits = true;
     for (size_t at = 0; (want > 0 || !speaks) && rollout_next_client_group(s, c, &at, &u);) {
@@ -155,8 +155,8 @@ int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct ro
 {
     const struct rollout_wave *w = &p->waves[s->n_waves];
     struct rollout_selection *x = &s->selection;
-    if (!c->limits || w->flags || rollout_wave_covers_all(w) || (!w->count && !w->share) ||
-        !count_matching_units(c, s->n_waves))
+    if (!c->limits || w->flags || rollout_wave_has_no_targeting_limits(w) ||
+        (!w->count && !w->share) || !count_matching_units(c, s->n_waves))
         return lowest_bound(p, s, c);
     /* Clients whose hash is below s->bounds already have the new values. If the wave has no entry
      * in x->limits yet, start it at that bound, so that those clients keep the values. */
@@ -185,7 +185,7 @@ int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct ro
 static int64_t bound_to_reach(const struct rollout_state *s, const struct rollout_census *c,
                               uint64_t waves, int64_t want)
 {
-    struct rollout_unit u;
+    struct rollout_client_group u;
     bool speaks = false, any_speaks = false;
     int64_t bound = 0;
     for (size_t at = 0; rollout_next_client_group(s, c, &at, &u);)
@@ -209,8 +209,9 @@ static int64_t bound_to_reach(const struct rollout_state *s, const struct rollou
     return ROLLOUT_BOUND_ALL;
 }
 
-int64_t rollout_next_bucket_to_pause_at(const struct rollout_plan *p, const struct rollout_state *s,
-                                        const struct rollout_census *c)
+int64_t rollout_find_hash_bucket_of_next_pause(const struct rollout_plan *p,
+                                               const struct rollout_state *s,
+                                               const struct rollout_census *c)
 {
     int64_t lowest = ROLLOUT_BOUND_ALL;
     for (struct rollout_census one = *c; next_environment(&one);)
@@ -239,7 +240,7 @@ struct application {
 static struct application *application_of(struct map *all, const struct rollout_client *x,
                                           struct arena *arena)
 {
-    if (!rollout_is_participant(x) || !(x->flags & ROLLOUT_RESTARTS))
+    if (!rollout_client_is_participant(x) || !(x->flags & ROLLOUT_RESTARTS))
         return NULL;
     uint64_t hash = hash_bytes(x->client, 0);
     if (!map_get(all, hash))
@@ -253,9 +254,10 @@ static void count_once(int64_t *count, int64_t *last, const struct rollout_clien
     *last = (int64_t)x->place.bucket + 1;
 }
 
-int64_t rollout_max_bucket_for_restart_limit(const struct rollout_plan *p,
-                                             const struct rollout_state *s,
-                                             const struct rollout_census *c, struct arena *arena)
+int64_t rollout_max_hash_bucket_within_restart_limit(const struct rollout_plan *p,
+                                                     const struct rollout_state *s,
+                                                     const struct rollout_census *c,
+                                                     struct arena *arena)
 {
     int64_t bound = s->goal;
     struct map programs;
@@ -319,7 +321,7 @@ static void add_zones(struct wave_builder *x, struct rollout_wave w)
         jsonw_key(&json, x->label);
         jsonw_text(&json, x->zones[i].name);
         jsonw_object_end(&json);
-        w.where = rollout_parse_object(arena_take(x->arena, &b), x->arena);
+        w.where = rollout_parse_json_object(arena_take(x->arena, &b), x->arena);
         CHECK(w.where);
         add_wave(x, w);
     }
@@ -360,8 +362,8 @@ static void find_zones(struct wave_builder *x)
     x->label =
         x->regions.n > 1 && !x->asked->n_waves ? SPAN("region") : rollout_zone_label(x->asked);
     if (!span_is(x->label, "region")) {
-        x->n_zones =
-            rollout_count_groups_per_zone(&not_begun, x->census, x->zones, ROLLOUT_WAVES_MAX);
+        x->n_zones = rollout_count_client_groups_per_zone(&not_begun, x->census, x->zones,
+                                                          ROLLOUT_WAVES_MAX);
         return;
     }
     x->n_zones = x->regions.n;
@@ -393,7 +395,8 @@ static bool groups_by(const struct rollout_plan *p, const char *label)
 static bool lacks_unit_labels(const struct rollout_plan *p, const struct rollout_client *x,
                               struct arena *arena)
 {
-    struct span bare = rollout_labels_from_hello(x->client, SPAN(""), SPAN("{}"), arena);
+    struct span bare =
+        rollout_build_labels_from_client_hello(x->client, SPAN(""), SPAN("{}"), arena);
     return (p->n_by > 1 || !groups_by(p, "client")) &&
            rollout_compute_client_bucket(p, bare, SPAN_NONE).bucket == x->place.bucket;
 }
@@ -411,14 +414,14 @@ static bool hosts_are_inseparable(const struct wave_builder *b,
 {
     const struct rollout_plan *p = b->asked;
     const struct rollout_wave *w = p->waves;
-    if ((p->n_waves && (w->where || w->each.len || rollout_wave_covers_all(w))) ||
+    if ((p->n_waves && (w->where || w->each.len || rollout_wave_has_no_targeting_limits(w))) ||
         (b->regions.n > 1 && groups_by(p, "region")))
         return false;
     const struct rollout_client *unit = NULL;
     bool spans_hosts = false, equal = true, missing = true;
     for (size_t i = 0; i < n; i++) {
         const struct rollout_client *x = &clients[i];
-        if (!rollout_is_participant(x))
+        if (!rollout_client_is_participant(x))
             continue;
         if (!unit || x->place.bucket != unit->place.bucket) {
             equal = !unit;
@@ -453,7 +456,7 @@ static const char *add_for_configs(struct wave_builder *x)
                                 rollout_wave_name(w, x->arena));
         if (w->each.len)
             add_zones(x, *w);
-        else if (!rollout_wave_covers_all(w))
+        else if (!rollout_wave_has_no_targeting_limits(w))
             add_wave(x, *w);
     }
     add_wave(x, (struct rollout_wave){ .where = NULL });
@@ -485,13 +488,13 @@ static const char *add_for_flags(struct wave_builder *x)
         const struct rollout_wave *w = &x->asked->waves[i];
         if (w->each.len && !first)
             return "the users of a flag cannot be listed: use where instead of each";
-        if (rollout_wave_covers_all(w) || w->each.len || (first && w->where))
+        if (rollout_wave_has_no_targeting_limits(w) || w->each.len || (first && w->where))
             continue;
         if (i && x->n == first)
             replace_first_wave(x, rollout_wave_fraction(w));
         add_wave(x, *w);
     }
-    bool at_once = x->asked->n_waves && rollout_wave_covers_all(x->asked->waves);
+    bool at_once = x->asked->n_waves && rollout_wave_has_no_targeting_limits(x->asked->waves);
     if (x->n == first && !at_once) {
         replace_first_wave(x, percents[0] * 100);
         for (size_t i = 0; i < sizeof(percents) / sizeof(*percents); i++)
@@ -503,8 +506,9 @@ static const char *add_for_flags(struct wave_builder *x)
     return NULL;
 }
 
-enum err rollout_waves_expand(struct rollout_plan *p, const struct rollout_census *c,
-                              struct rollout_regions regions, struct arena *arena, const char **why)
+enum err rollout_expand_requested_waves(struct rollout_plan *p, const struct rollout_census *c,
+                                        struct rollout_regions regions, struct arena *arena,
+                                        const char **why)
 {
     struct wave_builder x = {
         .asked = p, .census = c, .arena = arena, .regions = regions, .end = ROLLOUT_WAVES_MAX

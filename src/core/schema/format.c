@@ -49,7 +49,7 @@ static bool full_date(struct span *s)
 {
     int year, month, day;
     return number(s, 4, 0, 9999, &year) && literal(s, "-") && number(s, 2, 1, 12, &month) &&
-           literal(s, "-") && number(s, 2, 1, 31, &day) && date_exists(year, month, day);
+           literal(s, "-") && number(s, 2, 1, 31, &day) && date_is_valid(year, month, day);
 }
 
 static bool full_time(struct span *s)

@@ -306,8 +306,8 @@ static bool is_reencryption(const struct kv *kv, const struct kv_version *write)
     return span_is(author, "server") || span_starts(author, SPAN("server for "));
 }
 
-bool timeline_write_added_secret_version(const struct kv *kv, const struct kv_version *write,
-                                         struct secret *record)
+bool timeline_did_write_add_secret_version(const struct kv *kv, const struct kv_version *write,
+                                           struct secret *record)
 {
     enum { COMMIT_MS_MAX = 5000 }; /* longest expected time from creating a version to its commit */
     const struct secret_version *newest =
@@ -333,7 +333,7 @@ static void add_secret(struct timeline *t, const struct kv *kv, const struct kv_
         const struct kv_version *v = w[i].version;
         bool read = read_secret(v, s);
         bool oldest = i + 1 == n;
-        bool edit = read && (oldest ? s->n && !timeline_write_added_secret_version(kv, v, s)
+        bool edit = read && (oldest ? s->n && !timeline_did_write_add_secret_version(kv, v, s)
                                     : read_secret(w[i + 1].version, before) &&
                                           before->current == s->current);
         if (edit && !oldest)
@@ -381,8 +381,8 @@ static void add_rollout(struct timeline *t, const struct rollout *r,
         c.place.at_ms = e->at_ms;
         c.place.rank = rank_of(id, c.sub);
         c.by = e->by.len ? e->by : SPAN("rollout");
-        c.why = c.sub ? client_error_redact_if_denied(e->why, sight->may_read_range, sight->context,
-                                                      arena)
+        c.why = c.sub ? client_error_redact_unless_authorized(e->why, sight->may_read_range,
+                                                              sight->context, arena)
                       : r->plan.change_log;
         const char *wave =
             arena_format(arena, ", wave %lld of %zu", (long long)e->wave, r->plan.n_waves);
@@ -477,7 +477,7 @@ void timeline_add_journal_entries(struct timeline *t, const struct journal *j)
      * it changes when old entries are dropped. */
     struct timeline_position place = { 0 };
     for (size_t i = 0; i < journal_count(j); i++) {
-        struct journal_line l = journal_get_entry(j, i);
+        struct journal_entry l = journal_get_entry(j, i);
         place = (struct timeline_position){ l.at_ms, l.revision,
                                             l.revision == place.revision ? place.rank + 1 : 1 };
         struct timeline_change c = {

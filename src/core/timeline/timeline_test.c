@@ -83,7 +83,7 @@ TEST(timeline_tells_keys_and_lines_newest_first)
     write(&b, 30, "confman/config/prod/a", SPAN_NONE);
     write(&b, 40, "confman/flag/prod/new", SPAN("{}"));
     write(&b, 50, "other/key", SPAN("1"));
-    struct journal_line user = { JOURNAL_USER_ADD, 25, 3, SPAN("root"), SPAN("bob"), SPAN_NONE };
+    struct journal_entry user = { JOURNAL_USER_ADD, 25, 3, SPAN("root"), SPAN("bob"), SPAN_NONE };
     journal_add(b.journal, &user);
     EXPECT(span_is(run_query(&b, &ask, NULL),
                    "flag created prod/new v1; config deleted prod/a v0; user added /bob v0; "

@@ -71,14 +71,14 @@ static void run_leave(struct watch_hub *hub, struct entry *e)
         watch_matcher_remove_group(r->match, e->group);
 }
 
-void unsynced_add_watcher(struct watch_hub *hub, struct entry *e)
+void watch_add_unsynced_watcher(struct watch_hub *hub, struct entry *e)
 {
     e->public.synced = false;
     hub->n_behind++;
     wait_begin(hub, e);
 }
 
-void unsynced_remove_watcher(struct watch_hub *hub, struct entry *e)
+void watch_remove_unsynced_watcher(struct watch_hub *hub, struct entry *e)
 {
     struct run *r = run_of(hub, e);
     CHECK(hub->n_behind > 0);
@@ -109,7 +109,7 @@ void watch_mark_unsynced(struct watch_hub *hub, struct watcher *w, int64_t next_
     if (w->synced) {
         e->seq = hub->seq++;
         index_move(&hub->index, &hub->waiting, e);
-        unsynced_add_watcher(hub, e);
+        watch_add_unsynced_watcher(hub, e);
     }
     watch_pause_catch_up(hub, w);
     w->next_revision = next_revision;

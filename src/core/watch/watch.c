@@ -52,7 +52,7 @@ struct watcher *watch_add(struct watch_hub *hub, const struct watch_spec *spec,
               spec->range_end);
     hub->n++;
     if (!synced)
-        unsynced_add_watcher(hub, e);
+        watch_add_unsynced_watcher(hub, e);
     return &e->public;
 }
 
@@ -74,7 +74,7 @@ void watch_remove(struct watch_hub *hub, struct watcher *w)
     if (w->synced)
         index_remove(&hub->index, e);
     else
-        unsynced_remove_watcher(hub, e);
+        watch_remove_unsynced_watcher(hub, e);
     mem_free(hub->alloc, e, sizeof(*e));
     CHECK(hub->n > 0);
     hub->n--;

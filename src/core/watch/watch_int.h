@@ -46,9 +46,9 @@ static inline struct entry *entry_of(struct watcher *w)
 /* ---- behind.c ---- */
 
 /* Adds a new unsynced watcher, which must already be in the waiting index. */
-void unsynced_add_watcher(struct watch_hub *hub, struct entry *e);
+void watch_add_unsynced_watcher(struct watch_hub *hub, struct entry *e);
 /* Removes an unsynced watcher permanently. */
-void unsynced_remove_watcher(struct watch_hub *hub, struct entry *e);
+void watch_remove_unsynced_watcher(struct watch_hub *hub, struct entry *e);
 
 /* ---- match.c ---- */
 

@@ -56,8 +56,8 @@ bool crypto_sign(const struct crypto_key_type *t, struct span key, const struct 
 bool crypto_verify(const struct crypto_key_type *t, struct span key, const struct crypto_options *o,
                    struct span data, struct span signature);
 /* Encrypts or decrypts with RSA-OAEP and SHA-256. */
-bool crypto_rsa_oaep(const struct crypto_key_type *t, struct span key, bool encrypt, struct span in,
-                     struct buf *out);
+bool crypto_rsa_oaep_encrypt_or_decrypt(const struct crypto_key_type *t, struct span key,
+                                        bool encrypt, struct span in, struct buf *out);
 
 /* The next two functions convert between a private key and its components as decimal numbers: x, y,
  * d for ECDSA; n, e, d, p, q, dp, dq, qinv for RSA. */

@@ -167,8 +167,8 @@ bool crypto_verify(const struct crypto_key_type *t, struct span key, const struc
     return good;
 }
 
-bool crypto_rsa_oaep(const struct crypto_key_type *t, struct span key, bool encrypt, struct span in,
-                     struct buf *out)
+bool crypto_rsa_oaep_encrypt_or_decrypt(const struct crypto_key_type *t, struct span key,
+                                        bool encrypt, struct span in, struct buf *out)
 {
     EVP_PKEY *pkey = load_key(t, key);
     EVP_PKEY_CTX *ctx = pkey ? EVP_PKEY_CTX_new(pkey, NULL) : NULL;

@@ -195,7 +195,7 @@ struct dial *dial_open(struct alloc *alloc, struct loop *loop, const struct dial
     return d;
 }
 
-void dial_reset_on_close(struct dial *d)
+void dial_enable_tcp_reset_on_close(struct dial *d)
 {
     const struct linger none = { .l_onoff = 1, .l_linger = 0 };
     (void)setsockopt(d->fd, SOL_SOCKET, SO_LINGER, &none, sizeof(none));

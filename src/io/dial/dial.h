@@ -45,5 +45,5 @@ struct dial *dial_open(struct alloc *alloc, struct loop *loop, const struct dial
  * buffered. */
 void dial_send(struct dial *d, struct span bytes);
 /* Makes dial_close reset the connection, discarding any bytes that have not reached the peer. */
-void dial_reset_on_close(struct dial *d);
+void dial_enable_tcp_reset_on_close(struct dial *d);
 void dial_close(struct dial *d);

@@ -3,7 +3,7 @@
 #include "io/sink/sink.h"
 #include "base/redact.h"
 
-bool sink_set_error(struct sink_fault *f, bool refused, const char *format, ...)
+bool sink_set_error(struct sink_error *f, bool refused, const char *format, ...)
 {
     char text[SINK_WHY_MAX]; /* a temporary, because an argument may be f->why */
     size_t n = 0;

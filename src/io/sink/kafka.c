@@ -32,7 +32,7 @@ enum { TOPIC_POLL_MS = 100 };
 
 struct kafka {
     struct alloc *alloc;
-    struct sink_fault *fault;
+    struct sink_error *fault;
     struct kafka_options o;
     int timeout_ms;
     rd_kafka_t *producer;
@@ -192,7 +192,7 @@ bool kafka_get_offset_range(struct kafka *k, int64_t *first, int64_t *end)
 /* ---- producing ---- */
 
 struct kafka *kafka_open(const struct kafka_options *o, struct alloc *alloc,
-                         struct sink_fault *fault)
+                         struct sink_error *fault)
 {
     static const char *const names[] = { FUNCTIONS(LIBRARY_NAME) NULL };
     const char *why = library_load("librdkafka.so.1", names, &rd);

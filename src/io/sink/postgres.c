@@ -19,7 +19,7 @@ static struct {
 
 struct postgres {
     struct alloc *alloc;
-    struct sink_fault *fault;
+    struct sink_error *fault;
     PGconn *connection;
     int timeout_ms;
 };
@@ -55,7 +55,7 @@ static PGconn *connect_to(const struct postgres_options *o)
 }
 
 struct postgres *postgres_open(const struct postgres_options *o, struct alloc *alloc,
-                               struct sink_fault *fault)
+                               struct sink_error *fault)
 {
     static const char *const names[] = { FUNCTIONS(LIBRARY_NAME) NULL };
     const char *why = library_load("libpq.so.5", names, &pq);

@@ -10,7 +10,7 @@ enum { READ_BYTES = 64 << 10, SENTINEL_MS = 2000, NAME_MAX_BYTES = 200, SCAN_KEY
 
 struct redis {
     struct alloc *alloc;
-    struct sink_fault *fault;
+    struct sink_error *fault;
     struct redis_options o;
     char master[NAME_MAX_BYTES]; /* the master's name at the sentinels; "" without sentinels */
     const char *database;
@@ -245,7 +245,7 @@ static bool read_url(struct redis *r)
 }
 
 struct redis *redis_open(const struct redis_options *o, struct alloc *alloc,
-                         struct sink_fault *fault)
+                         struct sink_error *fault)
 {
     struct redis *r = mem_alloc(alloc, sizeof(*r));
     *r = (struct redis){ .alloc = alloc, .fault = fault, .o = *o, .fd = -1 };

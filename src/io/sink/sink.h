@@ -8,13 +8,13 @@ enum { SINK_WHY_MAX = 500 };
 
 /* The error of a sink connection. The caller passes it when opening the connection, and every
  * function that fails stores its error here. */
-struct sink_fault {
+struct sink_error {
     /* True if the error is permanent: a retry will not help until an operator changes something. */
     bool refused;
     char why[SINK_WHY_MAX];
 };
 /* Records an error as a single line, and returns false. */
-__attribute__((format(printf, 3, 4))) bool sink_set_error(struct sink_fault *f, bool refused,
+__attribute__((format(printf, 3, 4))) bool sink_set_error(struct sink_error *f, bool refused,
                                                           const char *format, ...);
 
 /* ---- PostgreSQL ---- */
@@ -27,7 +27,7 @@ struct postgres_options {
     bool writes; /* if several hosts are listed, connect only to the primary */
 };
 struct postgres *postgres_open(const struct postgres_options *o, struct alloc *alloc,
-                               struct sink_fault *fault);
+                               struct sink_error *fault);
 void postgres_close(struct postgres *p);
 struct postgres_query {
     const char *sql; /* may hold several statements only if there are no parameters */
@@ -49,7 +49,7 @@ struct redis_options { /* the components of the URL; they must outlive the conne
     int64_t timeout_s;
 };
 struct redis *redis_open(const struct redis_options *o, struct alloc *alloc,
-                         struct sink_fault *fault);
+                         struct sink_error *fault);
 void redis_close(struct redis *r);
 /* Returns the buffer to append commands to; redis_read_item sends them. */
 struct buf *redis_get_send_buffer(struct redis *r);
@@ -80,7 +80,7 @@ struct kafka_options { /* the strings must outlive the connection */
 };
 /* Connects, and creates missing topics. */
 struct kafka *kafka_open(const struct kafka_options *o, struct alloc *alloc,
-                         struct sink_fault *fault);
+                         struct sink_error *fault);
 void kafka_close(struct kafka *k);
 /* Initializes Kafka transactions, which makes the broker reject all earlier producers with the same
  * transactional ID. Call it once, before kafka_begin_transaction. */

@@ -34,7 +34,7 @@ static void set_size(struct block *b, uint32_t size)
     at(b, size)->before = size;
 }
 
-static void link_block(struct blocks *s, struct block *b, bool resident)
+static void link_block(struct block_allocator *s, struct block *b, bool resident)
 {
     struct block **bin = &s->bins[bin_of(b->size)];
     b->free = true;
@@ -46,7 +46,7 @@ static void link_block(struct blocks *s, struct block *b, bool resident)
         *bin = b;
 }
 
-static void unlink_block(struct blocks *s, struct block *b)
+static void unlink_block(struct block_allocator *s, struct block *b)
 {
     struct block **bin = &s->bins[bin_of(b->size)];
     CHECK(b->free);
@@ -57,7 +57,7 @@ static void unlink_block(struct blocks *s, struct block *b)
         *bin = b->next == b ? NULL : b->next;
 }
 
-static struct block *map_area(struct blocks *s, struct alloc *heap)
+static struct block *map_area(struct block_allocator *s, struct alloc *heap)
 {
     struct block *b =
         mmap(NULL, BLOCK_AREA_BYTES, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
@@ -68,7 +68,7 @@ static struct block *map_area(struct blocks *s, struct alloc *heap)
     return b;
 }
 
-void *blocks_alloc(struct blocks *s, struct alloc *heap, size_t size)
+void *block_allocator_alloc(struct block_allocator *s, struct alloc *heap, size_t size)
 {
     CHECK(size >= BLOCK_MIN && size <= BLOCK_OBJECT_MAX);
     uint32_t need = (uint32_t)(HEADER_BYTES + (size + 15) / 16 * 16);
@@ -85,7 +85,7 @@ void *blocks_alloc(struct blocks *s, struct alloc *heap, size_t size)
     return at(b, HEADER_BYTES);
 }
 
-void blocks_free(struct blocks *s, void *object)
+void block_allocator_free(struct block_allocator *s, void *object)
 {
     struct block *b = at(object, -HEADER_BYTES);
     struct block *before = at(b, -(ptrdiff_t)b->before), *after = at(b, b->size);
@@ -102,7 +102,7 @@ void blocks_free(struct blocks *s, void *object)
     link_block(s, b, true);
 }
 
-bool blocks_release_free_pages(struct blocks *s, size_t bytes)
+bool block_allocator_release_free_pages(struct block_allocator *s, size_t bytes)
 {
     uintptr_t page = (uintptr_t)sysconf(_SC_PAGESIZE);
     for (size_t bin = BLOCK_BINS; bin-- > bin_of(RELEASE_FROM_BYTES);)
@@ -121,7 +121,7 @@ bool blocks_release_free_pages(struct blocks *s, size_t bytes)
     return false;
 }
 
-void blocks_close(struct blocks *s, struct alloc *heap)
+void block_allocator_close(struct block_allocator *s, struct alloc *heap)
 {
     for (size_t i = 0; i < s->areas.n; i++)
         CHECK(munmap(s->areas.items[i], BLOCK_AREA_BYTES) == 0);

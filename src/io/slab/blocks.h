@@ -12,15 +12,16 @@ enum { BLOCK_AREA_BYTES = 4 << 20, BLOCK_OBJECT_MAX = 2 << 20, BLOCK_BINS = 8 * 
 struct block;
 
 /* A zeroed struct is an empty allocator. */
-struct blocks {
+struct block_allocator {
     /* Circular lists of free blocks, by size. Blocks whose pages may still be resident come
      * first. */
     struct block *bins[BLOCK_BINS];
     VEC(void *) areas;
 };
 
-void *blocks_alloc(struct blocks *s, struct alloc *heap, size_t size); /* aligned to 16 bytes */
-void blocks_free(struct blocks *s, void *object);
+void *block_allocator_alloc(struct block_allocator *s, struct alloc *heap,
+                            size_t size); /* aligned to 16 bytes */
+void block_allocator_free(struct block_allocator *s, void *object);
 /* Returns about `bytes` of free pages to the system. True if more remain. */
-bool blocks_release_free_pages(struct blocks *s, size_t bytes);
-void blocks_close(struct blocks *s, struct alloc *heap);
+bool block_allocator_release_free_pages(struct block_allocator *s, size_t bytes);
+void block_allocator_close(struct block_allocator *s, struct alloc *heap);

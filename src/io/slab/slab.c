@@ -124,7 +124,7 @@ static void *alloc_object(struct slabs *s, size_t size)
 {
     if (size > SLAB_OBJECT_MAX)
         return size > BLOCK_OBJECT_MAX ? mem_alloc(&s->heap, size)
-                                       : blocks_alloc(&s->blocks, &s->heap, size);
+                                       : block_allocator_alloc(&s->blocks, &s->heap, size);
     uint32_t words = (uint32_t)(size + 7) / 8;
     struct slab *b = s->partial[words];
     if (!b) {
@@ -152,7 +152,7 @@ static void free_object(struct slabs *s, void *p, size_t size)
         return;
     }
     if (size > SLAB_OBJECT_MAX) {
-        blocks_free(&s->blocks, p);
+        block_allocator_free(&s->blocks, p);
         return;
     }
     struct slab *b = (struct slab *)((char *)p - (uintptr_t)p % SLAB_BYTES);
@@ -196,8 +196,8 @@ bool slabs_release_free_pages(struct slabs *s, size_t most)
         VEC_PUSH(&s->released, &s->heap, b);
     }
     return s->empty.n > SLAB_SPARE ||
-           blocks_release_free_pages(&s->blocks,
-                                     most < SIZE_MAX / SLAB_BYTES ? most * SLAB_BYTES : SIZE_MAX);
+           block_allocator_release_free_pages(
+               &s->blocks, most < SIZE_MAX / SLAB_BYTES ? most * SLAB_BYTES : SIZE_MAX);
 }
 
 void slabs_close(struct slabs *s)
@@ -205,7 +205,7 @@ void slabs_close(struct slabs *s)
     CHECK(!s->ahead.thread);
     for (size_t i = 0; i < s->mappings.n; i++)
         CHECK(munmap(s->mappings.items[i], MAPPING_BYTES) == 0);
-    blocks_close(&s->blocks, &s->heap);
+    block_allocator_close(&s->blocks, &s->heap);
     VEC_CLOSE(&s->empty, &s->heap);
     VEC_CLOSE(&s->released, &s->heap);
     VEC_CLOSE(&s->mappings, &s->heap);

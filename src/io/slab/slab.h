@@ -28,7 +28,7 @@ struct slabs_ahead {
 struct slabs {
     struct alloc alloc; /* the generic allocator interface that callers use */
     struct alloc heap;
-    struct blocks blocks;
+    struct block_allocator blocks;
     struct slab *partial[SLAB_OBJECT_MAX / 8 + 1]; /* per size, the slabs with free slots */
     /* `empty` lists the empty slabs whose pages are still resident, and `released` those whose
      * pages were returned to the system. `mappings` lists the memory mappings that slabs are cut

@@ -12,8 +12,9 @@
  * receiver takes the whole stack at once. Only a push onto an empty stack signals the eventfd
  * (`bell`), so a busy receiver costs the sender no system call. */
 struct mailbox {
-    struct letter *_Atomic posted; /* lock-free stack of posted messages, newest first */
-    struct letter *taken; /* messages that the receiver has taken off the stack, oldest first */
+    struct mailbox_message *_Atomic posted; /* lock-free stack of posted messages, newest first */
+    struct mailbox_message
+        *taken; /* messages that the receiver has taken off the stack, oldest first */
     int bell;
 };
 
@@ -40,9 +41,9 @@ static void clear_wakeup(struct mailbox *m)
     CHECK(eventfd_read(m->bell, &count) == 0 || errno == EAGAIN);
 }
 
-void mailbox_post(struct mailbox *m, struct letter *l)
+void mailbox_post(struct mailbox *m, struct mailbox_message *l)
 {
-    struct letter *top = atomic_load(&m->posted);
+    struct mailbox_message *top = atomic_load(&m->posted);
     do
         l->next = top;
     while (!atomic_compare_exchange_weak(&m->posted, &top, l));
@@ -50,11 +51,11 @@ void mailbox_post(struct mailbox *m, struct letter *l)
         wake_receiver(m);
 }
 
-struct letter *mailbox_peek(struct mailbox *m)
+struct mailbox_message *mailbox_peek(struct mailbox *m)
 {
     if (m->taken || !atomic_load(&m->posted))
         return m->taken;
-    for (struct letter *l = atomic_exchange(&m->posted, NULL), *next; l; l = next) {
+    for (struct mailbox_message *l = atomic_exchange(&m->posted, NULL), *next; l; l = next) {
         next = l->next;
         l->next = m->taken;
         m->taken = l;

@@ -1,6 +1,6 @@
 /* runner: a thread with its own event loop, and a mailbox in each direction between it and the loop
- * that opened it (the home loop). Posting is lock-free, and messages (struct letter) arrive in
- * order. */
+ * that opened it (the home loop). Posting is lock-free, and messages (struct mailbox_message)
+ * arrive in order. */
 #pragma once
 #include "io/loop/loop.h"
 
@@ -8,8 +8,8 @@ struct runner;
 struct mailbox;
 
 /* Must be the first field of a message. Once posted, the message belongs to the receiver. */
-struct letter {
-    struct letter *next;
+struct mailbox_message {
+    struct mailbox_message *next;
 };
 
 enum runner_next { RUNNER_WAIT, RUNNER_AGAIN, RUNNER_END };
@@ -39,6 +39,7 @@ bool runner_wait_for_message(struct runner *r);
 void runner_join_thread(struct runner *r);
 void runner_close(struct runner *r); /* call after runner_join_thread, with both mailboxes empty */
 
-void mailbox_post(struct mailbox *m, struct letter *message);
-struct letter *mailbox_peek(struct mailbox *m); /* peeks at the oldest message; NULL if empty */
-void mailbox_pop(struct mailbox *m);            /* removes the oldest message */
+void mailbox_post(struct mailbox *m, struct mailbox_message *message);
+struct mailbox_message *
+mailbox_peek(struct mailbox *m);     /* peeks at the oldest message; NULL if empty */
+void mailbox_pop(struct mailbox *m); /* removes the oldest message */

@@ -76,7 +76,7 @@ static void put_message(struct buf *out, const struct raft_message *m)
 /* ---- reading ---- */
 
 /* A later version may know errors that we do not. */
-static enum err take_code(struct take *r)
+static enum err take_code(struct decoder *r)
 {
     struct span name = decoder_read_bytes(r, CODE_MAX);
     if (!name.len)
@@ -87,7 +87,7 @@ static enum err take_code(struct take *r)
     return ERR_INTERNAL;
 }
 
-static void take_entries(struct take *r, struct raft_message *m)
+static void take_entries(struct decoder *r, struct raft_message *m)
 {
     m->n_entries = (size_t)decoder_read_varint(r);
     size_t most =
@@ -108,7 +108,7 @@ static void take_entries(struct take *r, struct raft_message *m)
     m->entries = entries;
 }
 
-static void take_message(struct take *r, struct raft_message *m)
+static void take_message(struct decoder *r, struct raft_message *m)
 {
     *m = (struct raft_message){ .type = (enum raft_message_type)decoder_read_byte(
                                     r, RAFT_MESSAGE_TYPES - 1) };
@@ -137,7 +137,7 @@ static void take_message(struct take *r, struct raft_message *m)
 #define CODE(x) out->x = take_code(r);
 #define MESSAGE(x) take_message(r, &out->x);
 #define FRAME(number, NAME, name, text, fields)                                                    \
-    static void decode_##name(struct take *r, struct peer_frame *f)                                \
+    static void decode_##name(struct decoder *r, struct peer_frame *f)                             \
     {                                                                                              \
         struct peer_##name *out = &f->name;                                                        \
         fields                                                                                     \
@@ -150,7 +150,7 @@ static void take_message(struct take *r, struct raft_message *m)
 static const struct codec {
     const char *name;
     void (*encode)(struct buf *out, const struct peer_frame *f);
-    void (*decode)(struct take *r, struct peer_frame *f);
+    void (*decode)(struct decoder *r, struct peer_frame *f);
 } codecs[PEER_TYPES] = {
 #define FRAME(number, NAME, name, text, fields) [number] = { #NAME, encode_##name, decode_##name },
 #include "link/peer/peer.def"
@@ -248,10 +248,10 @@ enum err peer_decode(struct span frame, uint8_t version, struct arena *arena,
         return e;
     if (frame.len - PEER_HEAD != h.len || sum(frame) != h.crc)
         return ERR_CORRUPT;
-    struct take r = { span_from(frame, PEER_HEAD), arena, false };
+    struct decoder r = { span_from(frame, PEER_HEAD), arena, false };
     out->type = (enum peer_type)h.type;
     codecs[h.type].decode(&r, out);
-    return decoder_is_complete(&r) ? ERR_OK : ERR_CORRUPT;
+    return decoder_consumed_all_input(&r) ? ERR_OK : ERR_CORRUPT;
 }
 
 /* ---- a stream of them ---- */
@@ -329,7 +329,7 @@ void peer_info_encode(const struct peer_info *info, struct buf *out)
 
 enum err peer_info_decode(struct span data, struct peer_info *out)
 {
-    struct take r = { data, NULL, false };
+    struct decoder r = { data, NULL, false };
     uint8_t format = decoder_read_byte(&r, UINT8_MAX);
     if (!r.bad && format != INFO_FORMAT)
         return format > INFO_FORMAT ? ERR_FORMAT : ERR_CORRUPT;
@@ -337,7 +337,7 @@ enum err peer_info_decode(struct span data, struct peer_info *out)
     out->peer_url = decoder_read_bytes(&r, PEER_URL_MAX);
     out->client_url = decoder_read_bytes(&r, PEER_URL_MAX);
     out->incarnation = decoder_read_u64(&r);
-    return decoder_is_complete(&r) ? ERR_OK : ERR_CORRUPT;
+    return decoder_consumed_all_input(&r) ? ERR_OK : ERR_CORRUPT;
 }
 
 /* ---- refusals ---- */

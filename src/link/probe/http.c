@@ -250,7 +250,7 @@ static bool redirects(struct span status)
     return false;
 }
 
-bool probe_http_has_result(struct span answer)
+bool probe_http_has_final_response_headers(struct span answer)
 {
     struct head h = final_head(answer);
     return h.whole && !redirects(h.status);

@@ -8,8 +8,8 @@ struct probe_exchange {
     const struct probe_target *target;
     const struct probe_options *words;
     struct buf in;
-    struct probe_rpc *rpc; /* NULL unless this is a gRPC check */
-    size_t looked;         /* for an HTTP/2 ping: bytes of `in` already parsed */
+    struct probe_grpc *rpc; /* NULL unless this is a gRPC check */
+    size_t looked;          /* for an HTTP/2 ping: bytes of `in` already parsed */
     bool judged, passes;
 };
 
@@ -95,7 +95,8 @@ bool probe_exchange_receive(struct probe_exchange *t, struct span in, bool ended
 
 bool probe_exchange_on_interrupted(struct probe_exchange *t)
 {
-    t->judged = t->target->kind == PROBE_HTTP && probe_http_has_result(buf_all(&t->in));
+    t->judged =
+        t->target->kind == PROBE_HTTP && probe_http_has_final_response_headers(buf_all(&t->in));
     return t->judged;
 }
 

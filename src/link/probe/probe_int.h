@@ -13,7 +13,7 @@ bool probe_header_has_name(struct span header, const char *name);
 bool probe_http_is_complete(struct span response, bool is_head_request);
 /* True if the final status line and all headers have arrived, and the response is not a
  * redirect. */
-bool probe_http_has_result(struct span response);
+bool probe_http_has_final_response_headers(struct span response);
 /* Evaluates a complete or truncated response, and appends its body to `output`. *status points into
  * the response ("200 OK"); it is empty if the response is not HTTP, which fails the check.
  * *location is set for a redirect. */
@@ -22,10 +22,10 @@ enum probe_verdict probe_http_evaluate(struct span response, struct span *status
 
 /* ---- rpc.c: gRPC's health service ---- */
 
-struct probe_rpc;
-struct probe_rpc *probe_grpc_open(struct alloc *alloc, const struct probe_target *t,
-                                  struct buf *out);
-void probe_grpc_close(struct probe_rpc *r);
-bool probe_grpc_receive(struct probe_rpc *r, struct span in, struct buf *out);
-enum probe_verdict probe_grpc_get_result(const struct probe_rpc *r, bool status_only,
+struct probe_grpc;
+struct probe_grpc *probe_grpc_open(struct alloc *alloc, const struct probe_target *t,
+                                   struct buf *out);
+void probe_grpc_close(struct probe_grpc *r);
+bool probe_grpc_receive(struct probe_grpc *r, struct span in, struct buf *out);
+enum probe_verdict probe_grpc_get_result(const struct probe_grpc *r, bool status_only,
                                          struct buf *check_output);

@@ -5,7 +5,7 @@
 
 enum { RPC_MESSAGE_MAX = 4096, RPC_OUT_MAX = 65536 };
 
-struct probe_rpc {
+struct probe_grpc {
     struct alloc *alloc;
     struct h2 *h2;
     struct grpc_reader reader;
@@ -15,7 +15,7 @@ struct probe_rpc {
     bool over;
 };
 
-static void read_grpc_status(struct probe_rpc *r, const struct http_header *headers, size_t n)
+static void read_grpc_status(struct probe_grpc *r, const struct http_header *headers, size_t n)
 {
     int code = grpc_status(headers, n, &r->text);
     r->code = code >= 0 ? code : r->code;
@@ -24,13 +24,13 @@ static void read_grpc_status(struct probe_rpc *r, const struct http_header *head
 static void on_response(void *context, struct h2_stream *s, int status,
                         const struct http_header *headers, size_t n)
 {
-    struct probe_rpc *r = context;
+    struct probe_grpc *r = context;
     (void)s;
     r->http = status;
     read_grpc_status(r, headers, n);
 }
 
-static void read_response(struct probe_rpc *r, struct span message)
+static void read_response(struct probe_grpc *r, struct span message)
 {
     uint64_t key, value = 0;
     r->serving = 0;
@@ -40,7 +40,7 @@ static void read_response(struct probe_rpc *r, struct span message)
 
 static void on_data(void *context, struct h2_stream *s, struct span data)
 {
-    struct probe_rpc *r = context;
+    struct probe_grpc *r = context;
     struct span message;
     bool got = false;
     (void)s;
@@ -60,7 +60,7 @@ static void on_trailers(void *context, struct h2_stream *s, const struct http_he
 static void on_end(void *context, struct h2_stream *s)
 {
     (void)s;
-    ((struct probe_rpc *)context)->over = true;
+    ((struct probe_grpc *)context)->over = true;
 }
 
 static void on_close(void *context, struct h2_stream *s, uint32_t code)
@@ -75,10 +75,10 @@ static const struct h2_events events = { .on_response = on_response,
                                          .on_end = on_end,
                                          .on_close = on_close };
 
-struct probe_rpc *probe_grpc_open(struct alloc *alloc, const struct probe_target *t,
-                                  struct buf *out)
+struct probe_grpc *probe_grpc_open(struct alloc *alloc, const struct probe_target *t,
+                                   struct buf *out)
 {
-    struct probe_rpc *r = mem_zero(alloc, sizeof(*r));
+    struct probe_grpc *r = mem_zero(alloc, sizeof(*r));
     struct h2_limits limits;
     h2_limits_default(&limits);
     r->alloc = alloc;
@@ -102,7 +102,7 @@ struct probe_rpc *probe_grpc_open(struct alloc *alloc, const struct probe_target
     return r;
 }
 
-void probe_grpc_close(struct probe_rpc *r)
+void probe_grpc_close(struct probe_grpc *r)
 {
     h2_close(r->h2);
     grpc_reader_close(&r->reader);
@@ -110,14 +110,14 @@ void probe_grpc_close(struct probe_rpc *r)
     mem_free(r->alloc, r, sizeof(*r));
 }
 
-bool probe_grpc_receive(struct probe_rpc *r, struct span in, struct buf *out)
+bool probe_grpc_receive(struct probe_grpc *r, struct span in, struct buf *out)
 {
     bool sound = h2_feed(r->h2, in) == ERR_OK;
     h2_output(r->h2, out, RPC_OUT_MAX);
     return r->over || !sound;
 }
 
-enum probe_verdict probe_grpc_get_result(const struct probe_rpc *r, bool status_only,
+enum probe_verdict probe_grpc_get_result(const struct probe_grpc *r, bool status_only,
                                          struct buf *says)
 {
     static const char *const states[] = { "UNKNOWN", "SERVING", "NOT_SERVING", "SERVICE_UNKNOWN" };

@@ -93,7 +93,7 @@ static bool has_scheme(struct span url, const char *scheme)
 static bool url_read(struct span text, struct probe_target *out)
 {
     out->tls = has_scheme(text, "https://");
-    if (ascii_has_control(text) || (!out->tls && !has_scheme(text, "http://")))
+    if (ascii_has_control_char(text) || (!out->tls && !has_scheme(text, "http://")))
         return false;
     struct span rest = span_from(text, out->tls ? 8 : 7);
     size_t end = length_until(rest, "/?#"), fragment = length_until(rest, "#");
@@ -174,7 +174,7 @@ bool probe_follow_redirect(const struct probe_redirect *r, struct arena *arena,
 {
     struct probe_target to = *target;
     struct span url = r->location;
-    if (url.len > PROBE_TARGET_MAX || ascii_has_control(url))
+    if (url.len > PROBE_TARGET_MAX || ascii_has_control_char(url))
         return false;
     if (span_starts(url, SPAN("//")))
         url = ARENA_JOIN(arena, target->tls ? SPAN("https:") : SPAN("http:"), url);

@@ -5,7 +5,7 @@
 /* Rejects "." and "..", because permissions are granted by prefix and a path must not escape its
  * prefix. Rejects auth/token/ even after a namespace, because auth/token/lookup-self would reveal
  * our own Vault token. */
-const char *provider_validate_path(struct span path)
+const char *secret_provider_validate_path(struct span path)
 {
     for (size_t from = 0, i = 0; i <= path.len; i++) {
         if (i < path.len && path.data[i] != '/')
@@ -32,7 +32,8 @@ static struct span data_of(const struct jdoc *answer, struct arena *arena)
     return jdoc_serialize(data, arena);
 }
 
-bool provider_parse_response(struct span body, struct arena *arena, struct provider_response *out)
+bool secret_provider_parse_response(struct span body, struct arena *arena,
+                                    struct provider_response *out)
 {
     struct jdoc *answer;
     struct jdoc_fault fault;

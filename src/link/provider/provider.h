@@ -11,7 +11,7 @@ enum {
 };
 
 /* Returns why the path must not be read, or NULL if it is allowed. */
-const char *provider_validate_path(struct span path);
+const char *secret_provider_validate_path(struct span path);
 
 struct provider_response {
     struct span data;     /* a JSON object (for KV version 2, without metadata), or empty */
@@ -21,4 +21,5 @@ struct provider_response {
 };
 /* Parses the response to a read or renewal. Returns false if it is malformed. The response holds
  * secrets, so pass an arena that wipes its memory. */
-bool provider_parse_response(struct span body, struct arena *arena, struct provider_response *out);
+bool secret_provider_parse_response(struct span body, struct arena *arena,
+                                    struct provider_response *out);

@@ -12,8 +12,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct arena arena;
     alloc_heap(&heap);
     arena_open(&arena, &heap);
-    CHECK(provider_validate_path(span_of(data, size)) || !memmem(data, size, "/../", 4));
-    if (provider_parse_response(span_of(data, size), &arena, &a))
+    CHECK(secret_provider_validate_path(span_of(data, size)) || !memmem(data, size, "/../", 4));
+    if (secret_provider_parse_response(span_of(data, size), &arena, &a))
         CHECK(a.lease_s >= 0 && a.lease_s <= PROVIDER_LEASE_MAX_S &&
               (!a.data.len || a.data.data[0] == '{'));
     arena_close(&arena);

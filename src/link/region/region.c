@@ -40,7 +40,7 @@
 #define BYTES(x, max) out->x = decoder_read_bytes(r, max);
 #define TEXT(x, max) out->x = decoder_read_bytes(r, max);
 #define FRAME(number, NAME, name, text, fields)                                                    \
-    static void decode_##name(struct take *r, struct feed_frame *f)                                \
+    static void decode_##name(struct decoder *r, struct feed_frame *f)                             \
     {                                                                                              \
         struct feed_##name *out = &f->name;                                                        \
         fields                                                                                     \
@@ -52,7 +52,7 @@
 
 static const struct codec {
     void (*encode)(struct buf *out, const struct feed_frame *f);
-    void (*decode)(struct take *r, struct feed_frame *f);
+    void (*decode)(struct decoder *r, struct feed_frame *f);
 } codecs[FEED_TYPES] = {
 #define FRAME(number, NAME, name, text, fields) [number] = { encode_##name, decode_##name },
 #include "link/region/region.def"
@@ -69,7 +69,7 @@ void feed_encode_frame(const struct feed_frame *f, struct buf *out)
 
 enum err feed_decode_frame(struct span bytes, struct feed_frame *out)
 {
-    struct take r = { .rest = bytes };
+    struct decoder r = { .rest = bytes };
     uint8_t type = decoder_read_byte(&r, UINT8_MAX);
     if (r.bad || !type)
         return ERR_CORRUPT;
@@ -77,12 +77,12 @@ enum err feed_decode_frame(struct span bytes, struct feed_frame *out)
         return ERR_FORMAT;
     out->type = (enum feed_type)type;
     codecs[type].decode(&r, out);
-    return decoder_is_complete(&r) ? ERR_OK : ERR_CORRUPT;
+    return decoder_consumed_all_input(&r) ? ERR_OK : ERR_CORRUPT;
 }
 
 /* ---- refusals ---- */
 
-const char *feed_refusal_text(unsigned reason)
+const char *feed_refusal_reason_to_text(unsigned reason)
 {
     static const char *const texts[FEED_REFUSALS] = {
 #define REFUSAL(number, NAME, name, text) [number] = text,

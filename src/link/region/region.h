@@ -107,7 +107,7 @@ void feed_encode_frame(const struct feed_frame *f, struct buf *out);
  * ERR_CORRUPT for any other input that feed_encode_frame would not produce. */
 enum err feed_decode_frame(struct span bytes, struct feed_frame *out) MUST_CHECK;
 
-const char *feed_refusal_text(unsigned reason); /* also accepts unknown reasons */
+const char *feed_refusal_reason_to_text(unsigned reason); /* also accepts unknown reasons */
 
 /* ---- HTTP headers within REQUEST and ANSWER frames ---- */
 

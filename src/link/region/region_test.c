@@ -128,8 +128,9 @@ TEST(feed_frames_of_a_newer_release)
     bench_open(&b);
     EXPECT(feed_decode_frame(span_of(&type, 1), &f) == ERR_FORMAT);
     EXPECT(feed_decode_frame(SPAN("\0"), &f) == ERR_CORRUPT);
-    EXPECT(feed_refusal_text(0)[0] && feed_refusal_text(255)[0]);
-    EXPECT(strcmp(feed_refusal_text(FEED_REFUSED_VERSION), feed_refusal_text(255)) != 0);
+    EXPECT(feed_refusal_reason_to_text(0)[0] && feed_refusal_reason_to_text(255)[0]);
+    EXPECT(strcmp(feed_refusal_reason_to_text(FEED_REFUSED_VERSION),
+                  feed_refusal_reason_to_text(255)) != 0);
     EXPECT(bench_close(&b));
 }
 

@@ -255,7 +255,7 @@ static void build_statement(const struct plan *p, const struct feed_change **row
 static void mark_duplicates(const struct feed_change *changes, size_t n, bool *newest, bool *reused,
                             struct alloc *alloc)
 {
-    struct sink_set later;
+    struct sink_entries later;
     sink_entries_open(&later, alloc);
     for (size_t i = n; i-- > 0;) {
         const struct sink_entry *e = sink_entries_find(&later, &changes[i]);

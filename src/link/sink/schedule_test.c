@@ -5,7 +5,7 @@
 static int64_t pause_after(struct sink_schedule *s, int64_t duration_ms)
 {
     int64_t now_ms = s->due_ms + duration_ms;
-    sink_schedule_next(s, s->due_ms, now_ms, 10000, 100);
+    sink_schedule_next_task_run(s, s->due_ms, now_ms, 10000, 100);
     return s->due_ms - now_ms;
 }
 

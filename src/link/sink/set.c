@@ -3,14 +3,14 @@
 #include "base/hash.h"
 #include "link/sink/sink.h"
 
-void sink_entries_open(struct sink_set *s, struct alloc *alloc)
+void sink_entries_open(struct sink_entries *s, struct alloc *alloc)
 {
     s->first = NULL;
     arena_open(&s->arena, alloc);
     map_open(&s->by_hash, alloc);
 }
 
-void sink_entries_close(struct sink_set *s)
+void sink_entries_close(struct sink_entries *s)
 {
     arena_close(&s->arena);
     map_close(&s->by_hash);
@@ -21,7 +21,7 @@ static uint64_t hash_of(const struct feed_change *c)
     return hash_bytes(c->key, hash_bytes(c->environment, c->flag));
 }
 
-struct sink_entry *sink_entries_find(const struct sink_set *s, const struct feed_change *c)
+struct sink_entry *sink_entries_find(const struct sink_entries *s, const struct feed_change *c)
 {
     struct sink_entry *e = map_get(&s->by_hash, hash_of(c));
     while (e && !(e->flag == c->flag && span_equal(e->key, c->key) &&
@@ -30,7 +30,7 @@ struct sink_entry *sink_entries_find(const struct sink_set *s, const struct feed
     return e;
 }
 
-struct sink_entry *sink_entries_put_change(struct sink_set *s, const struct feed_change *c)
+struct sink_entry *sink_entries_put_change(struct sink_entries *s, const struct feed_change *c)
 {
     struct sink_entry *e = sink_entries_find(s, c);
     if (!e) {

@@ -54,8 +54,8 @@ struct sink_schedule {
 };
 /* Schedules the next run of a task that has just ended. The pause is interval_ms, or `factor` times
  * the task's duration if that is longer. */
-void sink_schedule_next(struct sink_schedule *s, int64_t start_ms, int64_t now_ms,
-                        int64_t interval_ms, int64_t factor);
+void sink_schedule_next_task_run(struct sink_schedule *s, int64_t start_ms, int64_t now_ms,
+                                 int64_t interval_ms, int64_t factor);
 
 /* ---- messages ---- */
 
@@ -86,17 +86,17 @@ struct sink_entry {
     int32_t partition;
     int64_t written_ms;
 };
-struct sink_set {
+struct sink_entries {
     struct arena arena;
     struct map by_hash;
     struct sink_entry *first;
 };
-void sink_entries_open(struct sink_set *s, struct alloc *alloc);
-void sink_entries_close(struct sink_set *s);
-struct sink_entry *sink_entries_find(const struct sink_set *s, const struct feed_change *c);
+void sink_entries_open(struct sink_entries *s, struct alloc *alloc);
+void sink_entries_close(struct sink_entries *s);
+struct sink_entry *sink_entries_find(const struct sink_entries *s, const struct feed_change *c);
 /* Records the change in the set, as the newest version of its config or flag. Returns the set's
  * entry for that config or flag. */
-struct sink_entry *sink_entries_put_change(struct sink_set *s, const struct feed_change *c);
+struct sink_entry *sink_entries_put_change(struct sink_entries *s, const struct feed_change *c);
 
 /* ---- PostgreSQL ---- */
 

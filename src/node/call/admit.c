@@ -80,8 +80,8 @@ static bool may_read_part(struct node *n, struct span user, const struct kv_rang
 {
     struct auth_permission part;
     if (!range->range_end.len)
-        return authorize_user_for_resource(n, user, call_key_resource(CALL_READ, range->key)) ==
-               ERR_OK;
+        return authorize_user_for_resource(
+                   n, user, call_acl_resource_for_key(CALL_READ, range->key)) == ERR_OK;
     return auth_first_readable(n->machine.auth, user, range->key, range->range_end, &n->turn,
                                &part);
 }
@@ -93,11 +93,12 @@ static bool will_be_denied(const struct call *call, const struct request *r)
     if (names_election(r)) {
         struct span prefix = ARENA_JOIN(&n->turn, r->election.name, SPAN("/"));
         return authorize_user_for_resource(
-                   n, r->author, call_prefix_resource(CALL_READ, prefix, &n->turn)) != ERR_OK;
+                   n, r->author, call_acl_resource_for_prefix(CALL_READ, prefix, &n->turn)) !=
+               ERR_OK;
     }
     if (r->type == REQUEST_PROCLAIM)
-        return authorize_user_for_resource(n, r->author,
-                                           call_key_resource(CALL_PUT, r->election.key)) != ERR_OK;
+        return authorize_user_for_resource(
+                   n, r->author, call_acl_resource_for_key(CALL_PUT, r->election.key)) != ERR_OK;
     if (r->type == REQUEST_WATCH_ADD || machine_permits(&n->machine, r) == ERR_OK)
         return false;
     if (!call->rest && !call_flagd(call))
@@ -267,7 +268,8 @@ static struct span scanned_prefix(const struct call *call)
 static bool may_read_below(struct node *n, struct span user, struct span prefix)
 {
     const struct kv_range all = { .key = prefix, .range_end = kv_prefix_end(prefix, &n->turn) };
-    return authorize_user_for_resource(n, user, call_key_resource(CALL_READ, prefix)) == ERR_OK ||
+    return authorize_user_for_resource(n, user, call_acl_resource_for_key(CALL_READ, prefix)) ==
+               ERR_OK ||
            may_read_part(n, user, &all);
 }
 
@@ -457,7 +459,7 @@ void admit_release_call(struct call *call)
     if (call->answer_bytes && call->conn && !call->stream) {
         call->conn->answer_bytes += call->answer_bytes;
         call->answer_bytes = 0;
-        net_request_drain_event(&call->conn->net);
+        net_notify_when_output_drained(&call->conn->net);
     }
     admit_cancel_reservation(call);
 }

@@ -2,18 +2,18 @@
 #include "base/check.h"
 #include "node/call/call_int.h"
 
-struct call_resource call_key_resource(enum call_verb verb, struct span key)
+struct call_resource call_acl_resource_for_key(enum call_verb verb, struct span key)
 {
     return (struct call_resource){ .verb = verb, .key = key };
 }
 
-struct call_resource call_prefix_resource(enum call_verb verb, struct span prefix,
-                                          struct arena *arena)
+struct call_resource call_acl_resource_for_prefix(enum call_verb verb, struct span prefix,
+                                                  struct arena *arena)
 {
     return (struct call_resource){ verb, prefix, kv_prefix_end(prefix, arena) };
 }
 
-struct request call_resource_to_request(struct call_resource item)
+struct request call_acl_resource_to_kv_request(struct call_resource item)
 {
     switch (item.verb) {
     case CALL_ANYONE:
@@ -40,7 +40,7 @@ enum err call_authorize_item(const struct call_request *request, struct call_res
     const struct machine *m = &request->call->node->machine;
     if (!auth_enabled(m->auth))
         return ERR_OK;
-    struct request r = call_resource_to_request(item);
+    struct request r = call_acl_resource_to_kv_request(item);
     r.author = request->user;
     r.auth_revision = request->auth_revision;
     enum err e = machine_permits(m, &r);
@@ -65,13 +65,13 @@ enum err call_reauthorize_kv_request(const struct call *call, const struct reque
 
 enum err call_authorize(struct call *call, struct call_resource resource)
 {
-    struct request r = call_resource_to_request(resource);
+    struct request r = call_acl_resource_to_kv_request(resource);
     return cluster_can_serve_reads(call->node) ? call_authorize_kv_request(call, &r)
                                                : ERR_UNHEALTHY;
 }
 
-enum err authorize_user_against_machine(const struct machine *m, struct span user,
-                                        struct request *r)
+enum err authorize_user_against_state_machine(const struct machine *m, struct span user,
+                                              struct request *r)
 {
     r->author = user;
     r->auth_revision = auth_revision(m->auth);
@@ -80,12 +80,12 @@ enum err authorize_user_against_machine(const struct machine *m, struct span use
 
 enum err authorize_user_kv_request(const struct node *n, struct span user, struct request *r)
 {
-    return authorize_user_against_machine(&n->machine, user, r);
+    return authorize_user_against_state_machine(&n->machine, user, r);
 }
 
 enum err authorize_user_for_resource(const struct node *n, struct span user,
                                      struct call_resource resource)
 {
-    struct request r = call_resource_to_request(resource);
+    struct request r = call_acl_resource_to_kv_request(resource);
     return authorize_user_kv_request(n, user, &r);
 }

@@ -60,7 +60,7 @@ static void finish_attempt(struct backups *b)
 static void write_run(struct job *job)
 {
     struct backups *b = (struct backups *)job;
-    b->err = backup_folder_add(&b->folder, &b->source, b->now_s);
+    b->err = backup_folder_create_backup(&b->folder, &b->source, b->now_s);
     storage_close_outgoing_checkpoint(&b->source);
 }
 

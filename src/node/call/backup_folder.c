@@ -179,8 +179,8 @@ static enum err verify(struct backup_folder *f, const char *path)
     return e == ERR_END ? ERR_OK : e;
 }
 
-enum err backup_folder_add(struct backup_folder *f, const struct storage_source *source,
-                           int64_t now_s)
+enum err backup_folder_create_backup(struct backup_folder *f, const struct storage_source *source,
+                                     int64_t now_s)
 {
     char part[STORAGE_PATH_MAX];
     path_of(f, now_s, PARTIAL_SUFFIX, part);

@@ -26,5 +26,5 @@ enum err backup_folder_free_up_space(struct backup_folder *f, int64_t now_s, uin
                                      bool may_delete, size_t *deleted) MUST_CHECK;
 /* Copies the checkpoint and verifies the copy. Only then does it give the file its final name and
  * delete old backups. */
-enum err backup_folder_add(struct backup_folder *f, const struct storage_source *source,
-                           int64_t now_s) MUST_CHECK;
+enum err backup_folder_create_backup(struct backup_folder *f, const struct storage_source *source,
+                                     int64_t now_s) MUST_CHECK;

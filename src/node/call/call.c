@@ -53,7 +53,7 @@ static void call_free(struct call *call)
     if (call_gateway(call))
         call_gateway_free(call);
     if (call->preparsed)
-        net_preparsed_release(call->preparsed);
+        net_release_preparsed_request(call->preparsed);
     arena_close(&call->arena);
     buf_close(&call->body);
     struct call *last = n->state.serve->calls.items[--n->state.serve->calls.n];
@@ -86,7 +86,7 @@ static void unmark_long_lived(struct call *call)
 void call_cleanup(struct call *call)
 {
     struct node *n = call->node;
-    work_pop_all(call);
+    call_pop_all_work_items(call);
     if (call->standing_place)
         unmark_long_lived(call);
     login_on_call_end(call);
@@ -212,7 +212,7 @@ void call_finish(struct call *call, int code, const char *text)
         return;
     }
     if (!call->stream && !call_gateway(call)) {
-        relay_send_grpc_status(call, code, text);
+        call_send_forwarded_grpc_status(call, code, text);
         return;
     }
     text = code ? split_etcd_error(call, text) : text;
@@ -371,7 +371,7 @@ void call_answer_http(struct call *call, const struct http_answer *a)
     }
     slow_log_end(call, a->status);
     if (c->relay) {
-        relay_send_http_response(call, a);
+        call_send_forwarded_http_response(call, a);
         return;
     }
     struct http_header headers[1 + CALL_HEADERS_MAX] = { { SPAN(":status"), SPAN_NONE } };
@@ -426,7 +426,7 @@ void call_send_text(struct call *call, struct span text)
         return;
     }
     if (call->node->machine.regions && !c->net.websocket)
-        text = call_send_sse_region_prefix(call, text);
+        text = call_send_region_prefix_of_sse_event_id(call, text);
     call_write_text(call, text);
 }
 
@@ -493,7 +493,7 @@ void call_send_grpc_reply(struct call *call, const struct reply *reply)
         call_flagd_respond(call);
         return;
     }
-    if (!call_try_deferred_reply(call, reply)) {
+    if (!call_try_encode_reply_on_network_thread(call, reply)) {
         etcd_encode(call->method, &n->header, reply, &n->apply, call_message_begin(call));
         call_message_end(call);
     }
@@ -578,7 +578,7 @@ static void on_compacted(struct call *call, const struct reply *reply)
 {
     struct compaction *c = (struct compaction *)call->work;
     if (reply->err != ERR_OK) {
-        work_pop(call, &c->work);
+        call_pop_work_item(call, &c->work);
         call_answer(call, reply);
         return;
     }
@@ -600,7 +600,7 @@ static const struct work_ops compaction = { .replied = on_compacted, .gone = com
 
 void call_await_physical_compaction(struct call *call)
 {
-    work_push(call, &ARENA_NEW(&call->arena, struct compaction)->work, &compaction);
+    call_push_work_item(call, &ARENA_NEW(&call->arena, struct compaction)->work, &compaction);
 }
 
 void call_finish_compactions(struct node *n)
@@ -609,7 +609,7 @@ void call_finish_compactions(struct node *n)
         struct call *call = n->state.serve->physical.items[--n->state.serve->physical.n];
         struct compaction *c = (struct compaction *)call->work;
         struct reply reply = { .type = REQUEST_COMPACT, .revision = c->revision };
-        work_pop(call, &c->work);
+        call_pop_work_item(call, &c->work);
         call_answer(call, &reply);
     }
 }
@@ -747,14 +747,14 @@ static void on_lease_ttl(struct waiter *t, enum err e, int64_t ttl_ms)
         return;
     }
     call->looked_ms = e == ERR_OK ? ttl_ms : -1;
-    e = call_rebuild_request(call, &r);
+    e = call_rebuild_request_after_wait(call, &r);
     if (e == ERR_OK)
         call_read_now(call, &r, buf_all(&call->body));
     else
         call_fail(call, e);
 }
 
-static struct note *note(struct waiter *t, const struct request *r)
+static struct proposal_observer *note(struct waiter *t, const struct request *r)
 {
     call_of(t)->proposed = true;
     return audit_begin_write_record(call_of(t), r);
@@ -829,7 +829,7 @@ void call_handle_grpc_message(struct call *call, struct span message, struct req
     }
     bool first = !call->asked;
     call->asked = true;
-    if (call->consistency && call_hold_message_for_read_index(call, message, first))
+    if (call->consistency && call_queue_message_if_read_index_needed(call, message, first))
         return;
     if (kind == GRPC_REFLECTION) {
         reflect(call, message);

@@ -84,7 +84,7 @@ struct call {
      * running. */
     struct reach *reach;
     /* Cross-region routing state, in the call's arena; NULL unless regions are involved. */
-    struct regional *regional;
+    struct routing_call_state *regional;
     /* The HTTP request. Over HTTP/2 it is a copy in the call's arena, and the request body is
      * collected in `body`. */
     struct http_request http;
@@ -117,8 +117,8 @@ struct call {
     uint8_t consistency; /* enum consistency, from gRPC metadata */
     bool bounded;        /* the caller accepts state up to staleness_ms old */
     int64_t staleness_ms;
-    /* The revision and headers that call_record_read_point has saved for a delayed response, or
-     * NULL. */
+    /* The revision and headers that call_save_response_revision_and_headers has saved for a delayed
+     * response, or NULL. */
     const struct read_point *read_point;
     uint32_t place;             /* index in the node's list of all calls */
     uint32_t standing_place;    /* 1-based index in the list of long-lived calls; 0 if absent */
@@ -233,9 +233,9 @@ struct buf *call_message_begin(struct call *call);
 void call_message_end(struct call *call);
 /* Returns an arena for a response that a network thread will encode later. The arena is valid for
  * this loop iteration. Returns NULL if the core thread has to encode the response itself. */
-struct arena *call_deferred_arena(struct call *call);
-/* Sends a deferred message, which must be allocated from call_deferred_arena. */
-void call_send_deferred(struct call *call, const struct deferred *d);
+struct arena *call_get_deferred_response_arena(struct call *call);
+/* Sends a deferred message, which must be allocated from call_get_deferred_response_arena. */
+void call_send_deferred_message(struct call *call, const struct deferred *d);
 void call_send_text(struct call *call,
                     struct span text); /* sends an SSE event or WebSocket message */
 bool call_is_websocket(const struct call *call);

@@ -29,7 +29,7 @@ size_t call_build_consistency_headers(struct call *call, struct http_header *out
     return call->tells_age;
 }
 
-void call_record_read_point(struct call *call)
+void call_save_response_revision_and_headers(struct call *call)
 {
     if (call->read_point)
         return;
@@ -50,19 +50,19 @@ enum err call_parse_consistency(struct call *call, const struct http_request *he
     return e == ERR_OK ? call->node->subsystems.hooks->regions->head(call, head) : e;
 }
 
-bool call_wants_latest_state(const struct call *call)
+bool call_consistency_needs_read_index(const struct call *call)
 {
     int level = call->rest && call->rest->consistency > call->consistency ? call->rest->consistency
                                                                           : call->consistency;
     return level == CONSISTENCY_LINEARIZABLE || level >= CONSISTENCY_HOME;
 }
 
-bool call_is_other_region(const struct call *call, struct span region)
+bool call_resume_token_is_from_other_region(const struct call *call, struct span region)
 {
     return region.len && !span_equal(region, regions_local_name(call->node->machine.regions));
 }
 
-struct span call_send_sse_region_prefix(struct call *call, struct span event)
+struct span call_send_region_prefix_of_sse_event_id(struct call *call, struct span event)
 {
     struct span id = SPAN("id: "), self = regions_local_name(call->node->machine.regions);
     char head[sizeof("id: :") + REGION_NAME_MAX];
@@ -78,7 +78,7 @@ bool call_is_within_max_staleness(struct call *call)
     return replica_staleness_ms(call->node) <= call->staleness_ms;
 }
 
-enum err call_apply_consistency(struct call *call, struct request *r)
+enum err call_apply_read_consistency_level(struct call *call, struct request *r)
 {
     /* The client's consistency options apply only to reads. Reads of secrets ignore them and are
      * always linearizable. */

@@ -7,31 +7,31 @@
  * the network threads. */
 #include "node/call/call_int.h"
 
-struct arena *call_deferred_arena(struct call *call)
+struct arena *call_get_deferred_response_arena(struct call *call)
 {
     struct node *n = call->node;
     if (!call->conn->net.thread || call_gateway(call) || call_mcp(call) ||
         call_is_native_grpc(call) || upkeep_will_free_versions(n))
         return NULL;
-    return net_deferred_arena(&call->conn->net);
+    return net_get_deferred_response_arena(&call->conn->net);
 }
 
-void call_send_deferred(struct call *call, const struct deferred *d)
+void call_send_deferred_message(struct call *call, const struct deferred *d)
 {
     call->node->metrics.methods[call->method->number].sent++;
     net_grpc_send_deferred_message(call->stream, !call->begun, d);
     call->begun = true;
 }
 
-bool call_try_deferred_reply(struct call *call, const struct reply *reply)
+bool call_try_encode_reply_on_network_thread(struct call *call, const struct reply *reply)
 {
-    struct arena *outbound = call_deferred_arena(call);
+    struct arena *outbound = call_get_deferred_response_arena(call);
     if (!outbound)
         return false;
     size_t bytes = call->answer_bytes ? call->answer_bytes : admit_estimate_reply_size(reply);
     const struct deferred *d =
         etcd_defer_reply_encoding(call->method, &call->node->header, reply, bytes, outbound);
     if (d)
-        call_send_deferred(call, d);
+        call_send_deferred_message(call, d);
     return d != NULL;
 }

@@ -235,7 +235,7 @@ void call_route_http_request(struct call *call, const struct http_request *r)
         return;
     }
     if (own) {
-        if (check_http_access(call, r) && !call_refuse_if_loading(call, r))
+        if (check_http_access(call, r) && !call_refuse_if_loading_checkpoint(call, r))
             own->request(call, r);
         return;
     }
@@ -249,7 +249,7 @@ void call_route_http_request(struct call *call, const struct http_request *r)
         call_refuse_http(call, ERR_NOT_FOUND, "this address serves only /metrics and /health");
         return;
     }
-    if (!call_refuse_if_loading(call, r))
+    if (!call_refuse_if_loading_checkpoint(call, r))
         open_api(call, r);
 }
 
@@ -297,7 +297,7 @@ void call_send_rest_to_store(struct call *call)
 void call_free_upgrade_request(struct call *call)
 {
     CHECK(call_is_websocket(call));
-    net_free_upgrade_request(&call->conn->net);
+    net_free_websocket_upgrade_request(&call->conn->net);
     call->http = (struct http_request){ .body = SPAN_NONE };
 }
 
@@ -333,7 +333,7 @@ void call_answer_rest(struct call *call, const struct reply *reply)
     /* A sink would delete what is missing here from its target. This is checked last, because the
      * region may have been removed during the wait for the read index. */
     enum err no_copy = call->rest->route == ROUTE_SINK_FEED && reply->err == ERR_OK
-                           ? region_check_configs_complete(n->machine.region)
+                           ? region_require_complete_config_replica(n->machine.region)
                            : ERR_OK;
     if (no_copy != ERR_OK) {
         call_end(call, no_copy);
@@ -347,7 +347,7 @@ void call_answer_rest(struct call *call, const struct reply *reply)
     call_count_refusal(n, reply->err);
     audit_log_if_secret_denied(call, reply->err);
     const struct work *before = call->work;
-    call->rest->outbound = call_deferred_arena(call);
+    call->rest->outbound = call_get_deferred_response_arena(call);
     call->rest->outbound_bytes_max = admit_safe_response_size(call);
     n->state.serve->answering = call;
     n->state.serve->secret_withheld = false;
@@ -370,7 +370,7 @@ void call_answer_rest(struct call *call, const struct reply *reply)
         struct request *r = &call->rest->request;
         *head = a;
         r->author = arena_copy(&call->arena, r->author); /* the user may be deleted meanwhile */
-        call_encode(call, a.encoder, on_encoded, head);
+        call_run_response_encoder(call, a.encoder, on_encoded, head);
     } else if (reply->err == ERR_OK) {
         send_rest_response(call, &a);
     } else {
@@ -457,8 +457,8 @@ static bool validates_on_old_state(const struct call *call)
     return !replica_cluster(n)->alone && !call->current && handler_of(call)->catches_up &&
            (dry_run || !read_barrier_is_unnecessary(n)) && cluster_can_serve_reads(n) &&
            rest_request_modifies_state(rest, &call->http) &&
-           (dry_run || !rest_accesses_plain_keys(rest) ||
-            rest_version_check_must_read_value(rest)) &&
+           (dry_run || !rest_is_raw_kv_request(rest) ||
+            rest_version_precondition_needs_catch_up(rest)) &&
            rest->request.type != REQUEST_MEMBER_CANCEL;
 }
 
@@ -467,7 +467,7 @@ static bool validates_on_old_state(const struct call *call)
 static bool wants_latest_local_view(const struct call *call)
 {
     const struct rest_call *rest = call->rest;
-    if (!call_wants_latest_state(call) || rest_request_modifies_state(rest, &call->http))
+    if (!call_consistency_needs_read_index(call) || rest_request_modifies_state(rest, &call->http))
         return false;
     return handler_of(call)->start != call_send_rest_to_store ||
            rest->request.type == REQUEST_STATUS;

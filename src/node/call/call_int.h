@@ -221,17 +221,17 @@ void call_filter_list_by_permission(struct call *call, const struct request *r, 
 void call_await_read_index(struct call *call, enum call_consistency consistency,
                            void (*resume)(struct call *call));
 /* True if the client has explicitly requested a consistency level that needs a read index. */
-bool call_wants_latest_state(const struct call *call);
+bool call_consistency_needs_read_index(const struct call *call);
 /* Buffers a gRPC message if its call has to wait for a read index first, and returns true in that
  * case. The message is handled after the wait. `first` marks the call's first message, which starts
  * the wait. */
-bool call_hold_message_for_read_index(struct call *call, struct span message, bool first);
+bool call_queue_message_if_read_index_needed(struct call *call, struct span message, bool first);
 /* Waits for a read index and then calls `resume`. This needs no credential and checks no
  * permission, so that public routes can use it. `resume` must authorize the caller. */
 void call_await_latest_state(struct call *call, void (*resume)(struct call *call));
 /* Authorizes the requests that are suspended in call_suspend again, and refuses those that have
  * lost their credential or permissions. */
-void call_reauthorize_waiting(struct node *n);
+void call_reauthorize_suspended_requests(struct node *n);
 /* Called when a call is answered with an error. Writes an audit record if the call is a write. */
 void call_audit_refusal(struct call *call, enum err e);
 
@@ -261,12 +261,12 @@ extern const struct work_ops call_http_ops, call_grpc_ops, call_gateway_ops;
 void call_send_grpc_reply(struct call *call, const struct reply *reply);
 /* Passes the reply to a network thread for encoding. Returns false if the caller has to encode it
  * instead. */
-bool call_try_deferred_reply(struct call *call, const struct reply *reply);
+bool call_try_encode_reply_on_network_thread(struct call *call, const struct reply *reply);
 
 void call_on_read_index(struct call *call, enum err e);
 /* Rebuilds the request of a call that has waited, using the current state and the caller's current
  * identity. */
-enum err call_rebuild_request(struct call *call, struct request *r) MUST_CHECK;
+enum err call_rebuild_request_after_wait(struct call *call, struct request *r) MUST_CHECK;
 /* Aborts an incomplete response by resetting the stream or closing the connection. */
 void call_abort_response(struct call *call);
 void call_cleanup(struct call *call); /* releases everything except the call's memory */
@@ -301,14 +301,14 @@ void call_refuse_http10_stream(struct call *call); /* responds with 426: streams
 
 bool call_method_needs_loaded_state(const struct grpc_method *method);
 /* Answers an HTTP request with "unavailable" if a checkpoint is being loaded. True if it did. */
-bool call_refuse_if_loading(struct call *call, const struct http_request *r);
+bool call_refuse_if_loading_checkpoint(struct call *call, const struct http_request *r);
 /* Ends every open call that could still read the state. */
 void call_abort_all(struct node *n);
 
 /* ---- relay.c ---- */
 
-void relay_send_http_response(struct call *call, const struct http_answer *a);
-void relay_send_grpc_status(struct call *call, int code, const char *text);
+void call_send_forwarded_http_response(struct call *call, const struct http_answer *a);
+void call_send_forwarded_grpc_status(struct call *call, int code, const char *text);
 
 /* ---- read consistency and the age of this member's state ---- */
 
@@ -317,10 +317,10 @@ void relay_send_grpc_status(struct call *call, int code, const char *text);
 size_t call_build_consistency_headers(struct call *call, struct http_header *out);
 /* Saves the store's current revision and the consistency headers in call->read_point, for a
  * response that is sent later. */
-void call_record_read_point(struct call *call);
+void call_save_response_revision_and_headers(struct call *call);
 /* If this cluster is a region, the ID of a server-sent event starts with the region's name. Sends
  * that prefix and returns the rest of the event. */
-struct span call_send_sse_region_prefix(struct call *call, struct span event);
+struct span call_send_region_prefix_of_sse_event_id(struct call *call, struct span event);
 /* Reads the consistency level and the cross-region session token from a gRPC call's metadata. */
 enum err call_parse_consistency(struct call *call, const struct http_request *head) MUST_CHECK;
 /* Returns the age of this member's state in ms, as text that is valid for this iteration. */
@@ -328,7 +328,7 @@ struct span call_format_staleness_ms(struct node *n);
 /* Decides from the call's consistency level and staleness limit whether a read is served locally,
  * and whether the response reports its age. Returns ERR_NO_LEADER if the local state is too old and
  * there is no leader. */
-enum err call_apply_consistency(struct call *call, struct request *r) MUST_CHECK;
+enum err call_apply_read_consistency_level(struct call *call, struct request *r) MUST_CHECK;
 
 /* ---- call_validate.c: validation of REST writes ---- */
 

@@ -8,7 +8,7 @@ bool call_method_needs_loaded_state(const struct grpc_method *method)
     return method->kind != GRPC_REFLECTION && strcmp(method->service, "grpc.health.v1.Health") != 0;
 }
 
-bool call_refuse_if_loading(struct call *call, const struct http_request *r)
+bool call_refuse_if_loading_checkpoint(struct call *call, const struct http_request *r)
 {
     struct node *n = call->node;
     const struct subsystem *own = call->conn->own;

@@ -200,7 +200,7 @@ static void refuse_member_change(struct call *call, enum err e, const char *why)
 static void on_members_changed(void *context, const struct reconfigured *r)
 {
     struct call *call = context;
-    work_pop(call, call->work);
+    call_pop_work_item(call, call->work);
     if (r->err == ERR_OK && r->type == REQUEST_MOVE_LEADER)
         call_answer_locally(call, &(struct request){ .type = r->type });
     else if (r->err == ERR_OK)
@@ -227,6 +227,6 @@ void call_change_members(struct call *call, const struct request *r)
     }
     struct member_change *c = ARENA_NEW(&call->arena, struct member_change);
     call->proposed = true;
-    work_push(call, &c->work, &change_work);
+    call_push_work_item(call, &c->work, &change_work);
     c->by = reconfigure_begin(call->node, r, on_members_changed, call);
 }

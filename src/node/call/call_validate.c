@@ -203,7 +203,7 @@ static enum err check_raw_guards(struct call *call, const struct request *r,
     enum guard_raw_verdict verdict = GUARD_RAW_ALLOWED;
     if (guard_raw_write_needs_check(world.links, n->machine.kv, r))
         verdict = guard_check_raw_write(&world, n->machine.kv, r, &fence, &scratch);
-    prerequisite_add_raw_write_compares(&world, n->machine.kv, r, &fence, &scratch);
+    flag_add_env_parent_compare_to_raw_write(&world, n->machine.kv, r, &fence, &scratch);
     if (fence.condition.n_compares && n->machine.level >= MACHINE_LEVEL_RAW_FENCE)
         *out = copy_fence(fence, &n->turn);
     arena_close(&scratch);
@@ -224,7 +224,9 @@ static enum err authorize_raw_write(struct call *call, const struct request *r)
         return ERR_OK;
     struct config_callbacks world = { .permits = permits, .context = call };
     enum err e = machine_authorize_raw_request(&n->machine, r);
-    return e == ERR_OK ? prerequisite_authorize_raw_write(&world, n->machine.kv, r, &n->alloc) : e;
+    return e == ERR_OK
+               ? flag_prerequisites_authorize_raw_kv_write(&world, n->machine.kv, r, &n->alloc)
+               : e;
 }
 
 enum err call_check_raw_write(struct call *call, const struct request *r,

@@ -150,7 +150,7 @@ static void on_oversized(struct net_conn *net, const struct http_request *head,
 static void on_input_over(struct net_conn *net)
 {
     struct conn *c = conn_of(net);
-    if (!c->call || !(c->call->standing_place || work_runs_until_disconnect(c->call)))
+    if (!c->call || !(c->call->standing_place || call_runs_until_disconnect(c->call)))
         return;
     if (c->from.tls)
         net_close_after_flush(net);

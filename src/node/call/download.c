@@ -244,7 +244,7 @@ bool download_begin(struct node *n, struct call *call)
         return false;
     struct download *d = open_download(n);
     d->call = call;
-    work_push(call, &d->work, &download_work);
+    call_push_work_item(call, &d->work, &download_work);
     d->etcd = call->method != NULL;
     if (d->etcd && etcd_format_would_omit_data(&n->machine))
         slog(SLOG_WARN, "a client takes a backup in etcd's format", "problem=%s",

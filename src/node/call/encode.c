@@ -62,7 +62,7 @@ static void finish_job(struct job *job)
     struct encode_job *j = (struct encode_job *)job;
     struct node *n = j->call->node;
     if (call_release_hold(j->call)) {
-        work_pop(j->call, &j->work);
+        call_pop_work_item(j->call, &j->work);
         j->done(j->call, j->context, &j->result);
     }
     encoder_close(j->encoder);
@@ -102,13 +102,14 @@ static void enqueue(struct call *call, struct encoder *encoder, call_encoded_fn 
     alloc_heap(&j->heap);
     j->heap.wipes = n->alloc.wipes;
     arena_open(&j->arena, &j->heap);
-    call_record_read_point(call);
-    work_push(call, &j->work, &ops);
+    call_save_response_revision_and_headers(call);
+    call_push_work_item(call, &j->work, &ops);
     VEC_PUSH(&q->waiting, &n->alloc, j);
     start_next(q);
 }
 
-void call_encode(struct call *call, struct encoder *encoder, call_encoded_fn *done, void *context)
+void call_run_response_encoder(struct call *call, struct encoder *encoder, call_encoded_fn *done,
+                               void *context)
 {
     struct arena scratch;
     struct encoded result = { .err = call_reserve_response_memory(call, encoder->input_bytes) };
@@ -127,7 +128,7 @@ void call_encode(struct call *call, struct encoder *encoder, call_encoded_fn *do
     arena_close(&scratch);
 }
 
-void call_encode_shut_down(struct node *n)
+void call_stop_encoder_threads(struct node *n)
 {
     struct encode_queue *q = n->state.serve->encode_queue;
     if (!q)

@@ -13,6 +13,7 @@ struct node;
 typedef void call_encoded_fn(struct call *call, void *context, const struct encoded *result);
 
 /* Runs and closes the encoder. Calls `done` at once or later, unless the call ends first. */
-void call_encode(struct call *call, struct encoder *encoder, call_encoded_fn *done, void *context);
+void call_run_response_encoder(struct call *call, struct encoder *encoder, call_encoded_fn *done,
+                               void *context);
 /* Ends the worker threads. All calls must have ended. */
-void call_encode_shut_down(struct node *n);
+void call_stop_encoder_threads(struct node *n);

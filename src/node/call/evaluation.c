@@ -97,7 +97,7 @@ static struct evaluation *create_evaluation(struct node *n, bool flagd, struct s
 static void remove_caller(struct evaluation *e, struct call *call)
 {
     size_t i = 0;
-    work_pop(call, call->work);
+    call_pop_work_item(call, call->work);
     while (e->callers.items[i] != call)
         i++;
     e->callers.n--;
@@ -153,7 +153,7 @@ bool bulk_flag_eval_try_begin(struct call *call)
     VEC_PUSH(&e->callers, &n->alloc, call);
     struct evaluation_waiter *w = ARENA_NEW(&call->arena, struct evaluation_waiter);
     w->by = e;
-    work_push(call, &w->work, &evaluation_work);
+    call_push_work_item(call, &w->work, &evaluation_work);
     n->metrics.evaluation_callers++;
     node_request_loop_iteration(n);
     return true;

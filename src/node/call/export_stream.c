@@ -10,7 +10,7 @@ struct export_stream {
     struct rest_export *text;
     bool whole; /* the pages are collected in `file` instead of being streamed */
     struct buf file;
-    bool encoding; /* waits for call_encode */
+    bool encoding; /* waits for call_run_response_encoder */
 };
 
 static void close_export(struct export_stream *x)
@@ -38,8 +38,8 @@ static struct export_stream *open_export(struct call *call, const struct reply *
     x->text = rest_export_open(call->rest, reply->revision, &call->arena);
     buf_open(&x->file, &n->alloc);
     audit_log_if_export(call, ERR_OK);
-    call_record_read_point(call);
-    work_push(call, &x->work, &export_work);
+    call_save_response_revision_and_headers(call);
+    call_push_work_item(call, &x->work, &export_work);
     VEC_PUSH(&n->state.serve->exports, &n->alloc, x);
     node_request_loop_iteration(n);
     return x;
@@ -58,7 +58,7 @@ static bool collect_next_page(struct export_stream *x)
         return true;
     struct http_answer a = { .status = 200, .body = buf_all(&x->file) };
     http_answer_add_header(&a, "content-type", rest_export_content_type(call->rest));
-    work_pop(call, &x->work);
+    call_pop_work_item(call, &x->work);
     if (e == ERR_OK)
         call_answer_http(call, &a);
     else
@@ -153,7 +153,7 @@ static void run_step(struct export_stream *x)
     struct encoder *encoder = rest_export_take_encoder(x->text);
     x->encoding = encoder != NULL;
     if (encoder)
-        call_encode(x->call, encoder, on_encoded, x);
+        call_run_response_encoder(x->call, encoder, on_encoded, x);
     else if (x->whole)
         collect_next_page(x);
     else

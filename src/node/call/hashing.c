@@ -22,7 +22,7 @@ static void free_hashing(struct hashing *h)
         n->state.serve->hashings.items[i] = n->state.serve->hashings.items[i + 1];
     if (h->by)
         machine_hashing_close(h->by, &unused);
-    work_pop(h->call, &h->work);
+    call_pop_work_item(h->call, &h->work);
     mem_free(&n->alloc, h, sizeof(*h));
 }
 
@@ -75,7 +75,7 @@ void hashing_begin(struct call *call, const struct request *r)
     n->metrics.hashings++;
     struct hashing *h = mem_zero(&n->alloc, sizeof(*h));
     *h = (struct hashing){ .call = call, .type = r->type, .revision = r->hash_revision };
-    work_push(call, &h->work, &hashing_work);
+    call_push_work_item(call, &h->work, &hashing_work);
     VEC_PUSH(&n->state.serve->hashings, &n->alloc, h);
     if (n->state.serve->hashings.n > 1 || compaction_first(n) || !advance(n, h, &reply)) {
         node_request_loop_iteration(n);

@@ -183,7 +183,7 @@ bool health_page_respond(struct call *call, const struct http_request *r)
     }
     p = ARENA_NEW(&call->arena, struct probe);
     *p = probe;
-    work_push(call, &p->work, &probe_work);
+    call_push_work_item(call, &p->work, &probe_work);
     bool reads = p->checks & 1 << LINEARIZABLE_READ;
     if (reads && n->state.stopping)
         read(call, ERR_STOPPED);

@@ -272,7 +272,7 @@ static void put_pairs(struct long_range *x, struct range_part *p, const struct k
     const struct etcd_range_piece piece = { .items = r->items + first,
                                             .n = p->made - first,
                                             .keys_only = r->keys_only };
-    struct arena *outbound = call_deferred_arena(x->call);
+    struct arena *outbound = call_get_deferred_response_arena(x->call);
     if (outbound) {
         bytes = admit_estimate_pairs_size(piece.items, piece.n, piece.keys_only);
         net_stream_write_deferred(x->call->stream, etcd_defer_kvs_encoding(&piece, bytes, outbound),
@@ -316,7 +316,7 @@ static void start_read(struct long_range *x)
     struct node *n = call->node;
     struct request r;
     struct reply reply;
-    enum err e = call_rebuild_request(call, &r);
+    enum err e = call_rebuild_request_after_wait(call, &r);
     if (e == ERR_OK)
         e = open_parts(x, &r);
     if (e != ERR_OK) {
@@ -375,7 +375,7 @@ void chunked_range_begin(struct call *call, struct span message)
         buf_span(&call->body, message);
     }
     x->call = call;
-    work_push(call, &x->work, &long_range_work);
+    call_push_work_item(call, &x->work, &long_range_work);
     VEC_PUSH(&n->state.serve->readings, &n->alloc, x);
     n->metrics.readings++;
     node_request_loop_iteration(n);

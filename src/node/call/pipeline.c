@@ -101,7 +101,7 @@ static enum err authenticate(struct call_request *request)
     return ERR_OK;
 }
 
-void call_adopt_login_identity(struct call_request *request)
+void call_copy_login_identity_to_request(struct call_request *request)
 {
     CHECK(request->credential_optional && request->stage == CALL_RUNNING);
     request->authenticated = false;
@@ -178,8 +178,8 @@ static bool counts_against_prefix(const struct call_request *request, struct cal
     if ((item.verb != CALL_ANYONE && item.verb != CALL_USER) || !item.key.len ||
         request->credential_optional)
         return true;
-    if (call_is_item_allowed(request,
-                             call_key_resource(request->writes ? CALL_PUT : CALL_READ, item.key)))
+    if (call_is_item_allowed(
+            request, call_acl_resource_for_key(request->writes ? CALL_PUT : CALL_READ, item.key)))
         return true;
     if (request->writes)
         return auth_may_write_below(n->machine.auth, request->user, item.key);
@@ -209,7 +209,7 @@ enum err call_rate_limit_write(struct call_request *request, const struct reques
 }
 
 /* Skips the overload check, because forwarding must work while this region has no leader. */
-enum err call_rate_limit_forwarded(struct call *call)
+enum err call_rate_limit_forwarded_request(struct call *call)
 {
     struct request who = { .type = REQUEST_TXN };
     enum err e = login_set_request_author(call, &who);
@@ -293,7 +293,7 @@ static bool refuse_over_quota(struct call *call, const struct request *r)
     if (!replica_is_over_quota(call->node, r))
         return false;
     if (raise_quota_alarm(call))
-        work_push(call, ARENA_NEW(&call->arena, struct work), &raising);
+        call_push_work_item(call, ARENA_NEW(&call->arena, struct work), &raising);
     else
         call_end(call, ERR_NOSPACE);
     return true;
@@ -564,7 +564,7 @@ void call_resume(struct call_request *request)
 
 /* Iterates backwards, because a refused request is replaced in the list by the last one, which has
  * already been checked. */
-void call_reauthorize_waiting(struct node *n)
+void call_reauthorize_suspended_requests(struct node *n)
 {
     struct serve *s = n->state.serve;
     for (size_t i = s->waiting.n; i-- > 0;) {
@@ -652,14 +652,14 @@ void call_submit(struct call *call, struct call_request *request)
     if (call->work->ops == &busy_ops)
         request->barrier_skipped = ((struct call_request *)call->work)->barrier_skipped;
     call->writes |= request->writes;
-    work_push(call, &request->work, &busy_ops);
+    call_push_work_item(call, &request->work, &busy_ops);
     advance(request);
 }
 
 void call_detach_request(struct call_request *request)
 {
     release(request);
-    work_pop(request->call, &request->work);
+    call_pop_work_item(request->call, &request->work);
 }
 
 struct catch_up {
@@ -738,12 +738,12 @@ static bool method_needs_barrier(const struct call *call)
 {
     enum grpc_kind kind = call->method->kind;
     if (kind == GRPC_WATCH || kind == GRPC_FLAGD_STREAM || kind == GRPC_SNAPSHOT)
-        return call_wants_latest_state(call);
+        return call_consistency_needs_read_index(call);
     return call->consistency == CONSISTENCY_LINEARIZABLE &&
            span_is(span_text(call->method->path), "/etcdserverpb.Maintenance/Status");
 }
 
-bool call_hold_message_for_read_index(struct call *call, struct span message, bool first)
+bool call_queue_message_if_read_index_needed(struct call *call, struct span message, bool first)
 {
     static const struct call_ops ops = { .run = run_held_messages, .gone = free_held_messages };
     struct held_messages *held = (struct held_messages *)call->work;
@@ -901,7 +901,7 @@ static void change_members(struct call *call, const struct request *r, struct sp
     call_change_members(call, r);
 }
 
-enum err call_rebuild_request(struct call *call, struct request *r)
+enum err call_rebuild_request_after_wait(struct call *call, struct request *r)
 {
     struct node *n = call->node;
     if (call->rest) {
@@ -925,7 +925,7 @@ void call_on_read_index(struct call *call, enum err e)
     struct node *n = call->node;
     struct request r;
     if (e == ERR_OK)
-        e = call_rebuild_request(call, &r);
+        e = call_rebuild_request_after_wait(call, &r);
     /* Authorize again, because the caller may have lost its role during the wait. */
     if (e == ERR_OK && changes_members(&r)) {
         e = machine_permits(&n->machine, &r);
@@ -949,7 +949,7 @@ void call_on_read_index(struct call *call, enum err e)
 /* True if the client chose the keys and leases of the request itself. */
 static bool is_raw(const struct call *call)
 {
-    return !call->rest || rest_accesses_plain_keys(call->rest);
+    return !call->rest || rest_is_raw_kv_request(call->rest);
 }
 
 void call_dispatch(struct call *call, struct request *r, struct span message)
@@ -959,7 +959,7 @@ void call_dispatch(struct call *call, struct request *r, struct span message)
         return;
     slow_log_set_key(call, r);
     call->writes |= is_etcd_write(call, r);
-    enum err e = call_apply_consistency(call, r);
+    enum err e = call_apply_read_consistency_level(call, r);
     if (e == ERR_OK)
         e = store_is_ready(call, r) ? store_check_stalled(call, r) : ERR_UNHEALTHY;
     if (e != ERR_OK) {

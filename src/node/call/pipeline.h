@@ -37,7 +37,8 @@
 
 enum {
     CALL_CATCH_UP_MS = 250, /* How long a CALL_AVAILABLE read waits for its read index. */
-    /* How long a CALL_AVAILABLE write or call_read_barrier waits for its read index. */
+    /* How long a CALL_AVAILABLE write or call_read_barrier waits for its read
+     * index. */
     CALL_CONFIRM_MS = 1000,
     /* A write fails with ERR_TOO_MANY_REQUESTS after this many conflicts. */
     CALL_ATTEMPTS_MAX = 200,
@@ -77,9 +78,9 @@ struct call_resource {
     struct span key, range_end;
 };
 
-struct call_resource call_key_resource(enum call_verb verb, struct span key);
-struct call_resource call_prefix_resource(enum call_verb verb, struct span prefix,
-                                          struct arena *arena);
+struct call_resource call_acl_resource_for_key(enum call_verb verb, struct span key);
+struct call_resource call_acl_resource_for_prefix(enum call_verb verb, struct span prefix,
+                                                  struct arena *arena);
 
 struct call_request;
 
@@ -212,10 +213,10 @@ enum err call_rate_limit_keys(struct call *call, const struct request *counted,
                               const struct span *keys, size_t n_keys) MUST_CHECK;
 /* Sets the request's user to the one that was passed to login_set_identity. This is for protocols
  * that check their own credentials, and therefore set credential_optional. */
-void call_adopt_login_identity(struct call_request *request);
+void call_copy_login_identity_to_request(struct call_request *request);
 /* Counts a call that is forwarded to another region against its user's rate limit. Fails with
  * ERR_RATE_LIMITED. */
-enum err call_rate_limit_forwarded(struct call *call) MUST_CHECK;
+enum err call_rate_limit_forwarded_request(struct call *call) MUST_CHECK;
 /* With --rate-limit-streams, counts the request that opens a stream against the rate limits of its
  * author and its key. Fails with ERR_RATE_LIMITED. */
 enum err call_admit_stream(struct call *call, const struct request *r) MUST_CHECK;
@@ -249,8 +250,8 @@ enum err authorize_user_for_resource(const struct node *n, struct span user,
 enum err authorize_user_kv_request(const struct node *n, struct span user,
                                    struct request *r) MUST_CHECK;
 /* Like authorize_user_kv_request, but against the users and roles of any state machine. */
-enum err authorize_user_against_machine(const struct machine *m, struct span user,
-                                        struct request *r) MUST_CHECK;
+enum err authorize_user_against_state_machine(const struct machine *m, struct span user,
+                                              struct request *r) MUST_CHECK;
 /* Converts `resource` to a store request that needs the same permission, so that the state
  * machine's permission check can be applied to it. */
-struct request call_resource_to_request(struct call_resource resource);
+struct request call_acl_resource_to_kv_request(struct call_resource resource);

@@ -41,11 +41,11 @@ static void send_piece(struct range_stream *s, struct kv_page *page, bool last)
         piece.count = s->total >= 0 ? s->total : s->sent + s->counted;
         piece.more = piece.count > s->sent;
     }
-    struct arena *outbound = call_deferred_arena(s->call);
+    struct arena *outbound = call_get_deferred_response_arena(s->call);
     if (outbound) {
         size_t bytes = admit_estimate_pairs_size(piece.items, piece.n, piece.keys_only);
-        call_send_deferred(s->call,
-                           etcd_defer_range_chunk_encoding(&n->header, &piece, bytes, outbound));
+        call_send_deferred_message(
+            s->call, etcd_defer_range_chunk_encoding(&n->header, &piece, bytes, outbound));
     } else {
         etcd_range_piece(&n->header, &piece, &n->apply, call_message_begin(s->call));
         call_message_end(s->call);
@@ -160,7 +160,7 @@ void range_stream_begin(struct call *call, const struct request *r)
     buf_open(&s->range_end, &n->alloc);
     buf_span(&s->key, r->range.key);
     buf_span(&s->range_end, r->range.range_end);
-    work_push(call, &s->work, &range_stream_work);
+    call_push_work_item(call, &s->work, &range_stream_work);
     VEC_PUSH(&n->state.serve->range_streams, &n->alloc, s);
     if (r->range.target != KV_BY_KEY && !r->range.count_only) {
         send_sorted(s, r);

@@ -73,7 +73,7 @@ struct regional_hooks {
 
 /* True if `region`, taken from the token with which a client resumes a watch, names another region.
  * An empty name gives false. */
-bool call_is_other_region(const struct call *call, struct span region);
+bool call_resume_token_is_from_other_region(const struct call *call, struct span region);
 
 /* ---- calls relayed from another region, without a socket ---- */
 
@@ -87,10 +87,10 @@ struct relay {
     void (*answered)(struct relay *r, const struct http_answer *a);
 };
 /* Creates a call for a user whom another region has authenticated. */
-struct call *relay_create_forwarded_call(struct node *n, struct relay *r, struct span user);
+struct call *call_create_for_forwarded_request(struct node *n, struct relay *r, struct span user);
 /* Runs call->http, which must be allocated in the call's arena. Fails the call instead if `refusal`
  * is not ERR_OK. */
-void relay_run_forwarded_call(struct call *call, enum err refusal);
+void call_run_forwarded_request(struct call *call, enum err refusal);
 
 /* For use by the hooks: call_decode_and_dispatch resumes a suspended gRPC message, and call_finish
  * ends a gRPC call. */

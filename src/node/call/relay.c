@@ -2,7 +2,7 @@
  * API handlers treat it like any other call. */
 #include "node/call/call_int.h"
 
-struct call *relay_create_forwarded_call(struct node *n, struct relay *r, struct span user)
+struct call *call_create_for_forwarded_request(struct node *n, struct relay *r, struct span user)
 {
     struct call *call = call_new(&(struct conn){ .node = n });
     struct conn *c = call->conn = ARENA_NEW(&call->arena, struct conn);
@@ -19,7 +19,7 @@ static void run_method(struct call *call)
 {
     const struct grpc_method *m = grpc_method_find(call->http.path);
     if (!m || m->kind != GRPC_UNARY) {
-        relay_send_grpc_status(call, 12, "only unary calls are forwarded");
+        call_send_forwarded_grpc_status(call, 12, "only unary calls are forwarded");
         return;
     }
     call->method = m;
@@ -32,12 +32,12 @@ static void run_method(struct call *call)
         call_end(call, e);
 }
 
-void relay_run_forwarded_call(struct call *call, enum err refusal)
+void call_run_forwarded_request(struct call *call, enum err refusal)
 {
     bool grpc = span_is(call->http.method, RELAY_GRPC);
     call_take_request_id(call, &call->http);
     if (refusal && grpc)
-        relay_send_grpc_status(call, err_grpc(refusal), err_text(refusal));
+        call_send_forwarded_grpc_status(call, err_grpc(refusal), err_text(refusal));
     else if (refusal)
         call_end(call, refusal);
     else if (grpc)
@@ -46,7 +46,7 @@ void relay_run_forwarded_call(struct call *call, enum err refusal)
         call_dispatch_rest(call);
 }
 
-void relay_send_http_response(struct call *call, const struct http_answer *a)
+void call_send_forwarded_http_response(struct call *call, const struct http_answer *a)
 {
     struct conn *c = call->conn;
     call->ended = true;
@@ -58,9 +58,9 @@ void relay_send_http_response(struct call *call, const struct http_answer *a)
     buf_close(&c->relayed);
 }
 
-void relay_send_grpc_status(struct call *call, int code, const char *text)
+void call_send_forwarded_grpc_status(struct call *call, int code, const char *text)
 {
     struct span body = code ? span_text(text) : buf_all(&call->conn->relayed);
-    relay_send_http_response(call,
-                             &(struct http_answer){ .status = RELAY_GRPC_OK + code, .body = body });
+    call_send_forwarded_http_response(
+        call, &(struct http_answer){ .status = RELAY_GRPC_OK + code, .body = body });
 }

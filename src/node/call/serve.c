@@ -69,7 +69,7 @@ static void calls_measure(struct node *n, struct gauges *g)
 const struct subsystem calls_subsystem = { .name = "calls",
                                            .dropped = calls_dropped,
                                            .runs_while_loading = true,
-                                           .reauthorize = call_reauthorize_waiting,
+                                           .reauthorize = call_reauthorize_suspended_requests,
                                            .step = calls_step,
                                            .iteration = calls_run,
                                            .tick = calls_tick,
@@ -170,7 +170,7 @@ static void connections_end(struct node *n)
 {
     listen_close(n);
     conn_close_all(n);
-    call_encode_shut_down(n);
+    call_stop_encoder_threads(n);
 }
 
 static bool connections_run(struct node *n)

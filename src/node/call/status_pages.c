@@ -27,7 +27,7 @@ static const char *why_behind(const struct node *n)
         return "it has not been added as a region yet";
     if (!replica_has_caught_up_once(n))
         return "it has not caught up with the leader yet";
-    return replica_lag(n) > READY_LAG_MAX ? "too far behind the leader" : NULL;
+    return replica_count_unapplied_entries(n) > READY_LAG_MAX ? "too far behind the leader" : NULL;
 }
 
 bool status_is_ready(const struct node *n, const char **why)
@@ -82,7 +82,8 @@ static void ready(struct node *n, struct arena *arena, struct http_answer *out)
     buf_format(&b, ok ? "ok\n" : "not ready: %s\n", why);
     buf_format(&b, "leader: %llx\nmember: %llx\nmembers: %zu, connected to %zu\nlag: %llu\n",
                (unsigned long long)replica_leader_id(n), (unsigned long long)n->header.member_id,
-               replica_cluster(n)->n, peers_connected_count(n), (unsigned long long)replica_lag(n));
+               replica_cluster(n)->n, peers_connected_count(n),
+               (unsigned long long)replica_count_unapplied_entries(n));
     buf_format(&b, "cluster: %016llx\n", (unsigned long long)n->header.cluster_id);
     subsystems_write_health(n, &b);
     set_response(out, ok ? 200 : 503, "text/plain; charset=utf-8", arena_take(arena, &b));

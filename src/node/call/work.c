@@ -3,7 +3,7 @@
 #include "base/check.h"
 #include "node/call/call_int.h"
 
-void work_push(struct call *call, struct work *w, const struct work_ops *ops)
+void call_push_work_item(struct call *call, struct work *w, const struct work_ops *ops)
 {
     *w = (struct work){ .ops = ops, .below = call->work };
     call->work = w;
@@ -11,7 +11,7 @@ void work_push(struct call *call, struct work *w, const struct work_ops *ops)
         call_expect_wait(call);
 }
 
-void work_pop(struct call *call, struct work *w)
+void call_pop_work_item(struct call *call, struct work *w)
 {
     struct work **at = &call->work;
     while (*at != w) {
@@ -21,7 +21,7 @@ void work_pop(struct call *call, struct work *w)
     *at = w->below;
 }
 
-void work_pop_all(struct call *call)
+void call_pop_all_work_items(struct call *call)
 {
     while (call->work != &call->handler) {
         const struct work_ops *ops = call->work->ops;
@@ -36,7 +36,7 @@ void work_pop_all(struct call *call)
     }
 }
 
-bool work_runs_until_disconnect(const struct call *call)
+bool call_runs_until_disconnect(const struct call *call)
 {
     for (const struct work *w = call->work; w != &call->handler; w = w->below)
         if (w->ops->endless)

@@ -46,8 +46,8 @@ struct work {
     struct work *below;
 };
 
-void work_push(struct call *call, struct work *w, const struct work_ops *ops);
-void work_pop(struct call *call, struct work *w);
+void call_push_work_item(struct call *call, struct work *w, const struct work_ops *ops);
+void call_pop_work_item(struct call *call, struct work *w);
 /* Notifies and pops all items except the protocol handler, after the call has ended. */
-void work_pop_all(struct call *call);
-bool work_runs_until_disconnect(const struct call *call);
+void call_pop_all_work_items(struct call *call);
+bool call_runs_until_disconnect(const struct call *call);

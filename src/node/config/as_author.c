@@ -4,7 +4,7 @@
 #include "node/config/config_int.h"
 #include "node/identity/identity.h"
 
-enum err authorize_as_user(void *context, struct span user, struct request *r)
+enum err authorize_request_as_user(void *context, struct span user, struct request *r)
 {
     const struct asker *a = context;
     if (account_user_is_disabled(a->node, user))
@@ -14,10 +14,10 @@ enum err authorize_as_user(void *context, struct span user, struct request *r)
     return machine_permits(&a->node->machine, r);
 }
 
-enum err authorize_as_author(void *context, struct request *r)
+enum err authorize_request_as_change_author(void *context, struct request *r)
 {
     const struct asker *a = context;
-    return authorize_as_user(context, a->author, r);
+    return authorize_request_as_user(context, a->author, r);
 }
 
 static bool has_provider(void *context, struct span name)
@@ -26,10 +26,10 @@ static bool has_provider(void *context, struct span name)
     return a->node->subsystems.hooks->provides(a->node, name);
 }
 
-struct config_callbacks make_author_callbacks(struct asker *a)
+struct config_callbacks config_make_callbacks_acting_as_author(struct asker *a)
 {
-    struct config_callbacks world = { .permits = authorize_as_author,
-                                      .permits_user = authorize_as_user,
+    struct config_callbacks world = { .permits = authorize_request_as_change_author,
+                                      .permits_user = authorize_request_as_user,
                                       .provides = has_provider,
                                       .context = a };
     config_fill_callbacks(a->node, &world);
@@ -42,6 +42,6 @@ const struct config_callbacks *config_make_user_callbacks(struct node *n, struct
     struct asker *a = ARENA_NEW(arena, struct asker);
     struct config_callbacks *world = ARENA_NEW(arena, struct config_callbacks);
     *a = (struct asker){ .node = n, .author = user };
-    *world = make_author_callbacks(a);
+    *world = config_make_callbacks_acting_as_author(a);
     return world;
 }

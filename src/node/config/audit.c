@@ -14,7 +14,7 @@
 enum { PATH_BYTES = PARAM_TEXT_MAX + 16 };
 
 struct audit_note {
-    struct note note;
+    struct proposal_observer note;
     struct buf text;     /* JSON fields that are known when the request starts */
     struct buf asked;    /* JSON fields that are written only if the request fails */
     size_t caller_bytes; /* length of the start of `text` that describes the caller */
@@ -168,8 +168,8 @@ static struct audit_note *note_begin_for_caller(struct call *call)
     return note_begin(call, &r);
 }
 
-static void on_outcome(struct node *n, struct note *note, enum err e, const struct reply *reply,
-                       const struct machine_done *done);
+static void on_outcome(struct node *n, struct proposal_observer *note, enum err e,
+                       const struct reply *reply, const struct machine_done *done);
 
 void audit_log_internal_write(struct node *n, const struct request *r, const char *protocol)
 {
@@ -421,15 +421,15 @@ static void log_auth_change(struct node *n, const struct audit_note *update,
     audit_end(n, note, ERR_OK, reply, NULL);
 }
 
-static void on_outcome(struct node *n, struct note *note, enum err e, const struct reply *reply,
-                       const struct machine_done *done)
+static void on_outcome(struct node *n, struct proposal_observer *note, enum err e,
+                       const struct reply *reply, const struct machine_done *done)
 {
     for (size_t i = 0; reply && i < reply->auth_changes.n; i++)
         log_auth_change(n, (struct audit_note *)note, &reply->auth_changes.items[i], reply);
     audit_end(n, (struct audit_note *)note, e, reply, done);
 }
 
-struct note *audit_begin_write_record(struct call *call, const struct request *r)
+struct proposal_observer *audit_begin_write_record(struct call *call, const struct request *r)
 {
     struct audit_note *note = begin_record(call, r);
     if (!note)

@@ -98,7 +98,7 @@ static const char *rejection_text(struct node *n, const struct outcome *out)
     char text[ERROR_TEXT_MAX];
     if (!out->faults.n)
         return err_native_text(out->err);
-    const struct config_fault *f = &out->faults.items[0];
+    const struct config_error *f = &out->faults.items[0];
     snprintf(text, sizeof(text), "%.*s in %.*s: %.*s", SPAN_ARG(f->key), SPAN_ARG(f->environment),
              SPAN_ARG(f->message));
     return arena_text(&n->turn, span_text(text));
@@ -113,7 +113,7 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
                              struct request *r)
 {
     struct asker asker = { n, kv_author(n->machine.kv, b->head) };
-    struct config_callbacks world = make_author_callbacks(&asker);
+    struct config_callbacks world = config_make_callbacks_acting_as_author(&asker);
     struct config_write_options consent = { .judged = true,
                                             .judged_revision = kv_create_revision(b->head),
                                             .judged_author = asker.author,
@@ -123,13 +123,13 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
     struct kv_txn guards;
     struct outcome out;
     *r = (struct request){ .type = REQUEST_TXN };
-    if (!batch_build_apply_step_txn(b, next, n->machine.kv, &n->turn, &r->txn))
+    if (!batch_build_txn_to_apply_step(b, next, n->machine.kv, &n->turn, &r->txn))
         return "what is stored of it is damaged";
     const struct kv_op *bookkeeping = r->txn.success + r->txn.n_success - 2;
     r->txn.n_success -= 2;
     struct request unconditional = *r;
     unconditional.txn.n_compares = 0;
-    enum err e = authorize_as_author(&asker, &unconditional);
+    enum err e = authorize_request_as_change_author(&asker, &unconditional);
     if (e != ERR_OK)
         return err_native_text(e);
     config_validate_request(&world, &consent, NULL, false, n->machine.kv, r, &n->turn, &guards,
@@ -170,7 +170,7 @@ static void put_state(struct node *n, const struct batch *b, enum batch_state st
                          .auth_revision = REQUEST_BY_NODE };
     next.state = state;
     next.why = why ? span_text(why) : SPAN_NONE;
-    batch_build_put_header_txn(&next, &n->turn, &r.txn);
+    batch_build_txn_to_store_header(&next, &n->turn, &r.txn);
     if (replica_propose(n, &r, NULL, 0) != ERR_OK ||
         running->ending_revision == b->head->mod_revision)
         return;

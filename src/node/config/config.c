@@ -8,7 +8,7 @@ static const struct kv_version *serve_flag(const void *index, const struct kv *k
                                            const struct kv_version *stored)
 {
     struct rollout_view view = { .set = rollout_active_set(index), .kv = kv };
-    return stored ? rollout_select_version(&view, key, stored)
+    return stored ? rollout_select_key_version_for_client(&view, key, stored)
                   : rollout_find_local_flag_override(&view, key);
 }
 
@@ -67,11 +67,11 @@ static void on_keys_changed(struct node *n, const struct machine_done *d)
     struct keys_buffer buffer;
     rollout_index_apply_changes(rollouts, n->machine.kv, regions_local_name(n->machine.regions),
                                 d->own, d->n_own);
-    size_t count = rollout_build_flag_events(rollouts, n->machine.kv, &n->apply, &served);
+    size_t count = rollout_build_flag_change_events(rollouts, n->machine.kv, &n->apply, &served);
     flagsets_changed(n->state.config->flags, served, count);
     flagsets_changed(n->state.config->flags, d->own, d->n_own);
     for (size_t i = 0; i < d->n_own; i++)
-        if (rollout_flag_key_for_override(kv_key(d->own[i].now), &buffer).len)
+        if (rollout_override_key_to_flag_key(kv_key(d->own[i].now), &buffer).len)
             flagsets_flag_changed(n->state.config->flags, buffer.key);
     for (size_t i = 0; i < d->n_own; i++)
         n->state.config->changes += !is_registry_key(kv_key(d->own[i].now));

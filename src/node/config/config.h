@@ -13,7 +13,7 @@
 struct call;
 struct loop_timer;
 struct node;
-struct note;
+struct proposal_observer;
 struct subsystem;
 
 extern const struct subsystem config_subsystem, batches_subsystem;
@@ -63,7 +63,7 @@ enum {
 void audit_reopen_file(struct node *n);
 /* Starts the record of a write that is about to be proposed. Returns NULL if the audit log is
  * off. */
-struct note *audit_begin_write_record(struct call *call, const struct request *r);
+struct proposal_observer *audit_begin_write_record(struct call *call, const struct request *r);
 /* Logs a write that the node itself has just proposed, without a client request. api_name is logged
  * as the API that the write came from. */
 void audit_log_internal_write(struct node *n, const struct request *r, const char *api_name);

@@ -83,12 +83,12 @@ struct asker {
 };
 
 /* Both functions set r->author to a user, and check that the user is allowed to make the request.
- * `context` points to a struct asker. authorize_as_author takes the user from that struct, and
- * authorize_as_user from `user`. */
-enum err authorize_as_author(void *context, struct request *r);
-enum err authorize_as_user(void *context, struct span user, struct request *r);
+ * `context` points to a struct asker. authorize_request_as_change_author takes the user from that
+ * struct, and authorize_request_as_user from `user`. */
+enum err authorize_request_as_change_author(void *context, struct request *r);
+enum err authorize_request_as_user(void *context, struct span user, struct request *r);
 /* Returns the callbacks that validate a write on the author's behalf. They point to `a`. */
-struct config_callbacks make_author_callbacks(struct asker *a);
+struct config_callbacks config_make_callbacks_acting_as_author(struct asker *a);
 
 /* ---- audit.c ---- */
 

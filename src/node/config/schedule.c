@@ -33,7 +33,7 @@ static const char *prepare_publish(struct node *n, struct change_set *c,
     *r = (struct request){ .type = REQUEST_TXN, .txn = c->txn };
     enum err e = request_check(r, &n->turn);
     if (e == ERR_OK)
-        e = authorize_as_author(asker, r);
+        e = authorize_request_as_change_author(asker, r);
     if (e != ERR_OK)
         return err_native_text(e);
     config_validate_request(c->world, c->consent, c, false, kv, r, &n->turn, &guards, &out);
@@ -43,7 +43,7 @@ static const char *prepare_publish(struct node *n, struct change_set *c,
         return out.err == ERR_ROLLOUT_UNDER_WAY
                    ? "one of its keys is being rolled out"
                    : "what it would write is refused by a schema or a guard";
-    e = authorize_as_author(asker, r);
+    e = authorize_request_as_change_author(asker, r);
     /* With the highest auth revision, a change to another user does not outdate the write. */
     r->auth_revision = REQUEST_BY_NODE - 1;
     /* Nobody waits for the reply, so a draft that a quota refuses would stay due, and keep later
@@ -71,7 +71,7 @@ static void prepare_failure(struct node *n, const struct kv_version *due, const 
 static bool propose_draft(struct node *n, const struct kv_version *due)
 {
     struct asker asker = { .node = n };
-    struct config_callbacks world = make_author_callbacks(&asker);
+    struct config_callbacks world = config_make_callbacks_acting_as_author(&asker);
     struct config_write_options consent = { 0 };
     struct change_set c = { .world = &world, .consent = &consent, .now_ms = loop_wall_ms(n->loop) };
     struct request r;

@@ -22,7 +22,7 @@ void consul_get_or_build_response(struct consul_query *q, const struct catalog *
                                   struct http_answer *out, bool *zipped)
 {
     struct node *n = q->owner->node;
-    struct shares *all = &n->state.consul->shares;
+    struct response_cache *all = &n->state.consul->shares;
     /* A cached response is reused while the two numbers in `state` are unchanged. The first is the
      * response's X-Consul-Index. The second is a catalog revision, used only for the list of
      * services, whose content can change without a new X-Consul-Index. */
@@ -33,16 +33,17 @@ void consul_get_or_build_response(struct consul_query *q, const struct catalog *
     bool old;
     buf_open(&question, &n->alloc);
     write_cache_key(q, &question);
-    struct share *s = response_cache_acquire(all, &n->alloc, buf_all(&question), state, &old);
+    struct response_cache_entry *s =
+        response_cache_acquire_entry(all, &n->alloc, buf_all(&question), state, &old);
     buf_close(&question);
     if (old)
         consul_encode_catalog(q, c, &s->body, out);
     if (old && out->status != 200) {
-        response_cache_abandon(all, s);
+        response_cache_abandon_entry(all, s);
         *zipped = false;
         return;
     }
-    *zipped = response_cache_commit(all, s, q->zips && !q->call.pretty);
+    *zipped = response_cache_commit_entry(all, s, q->zips && !q->call.pretty);
     *out = (struct http_answer){ .status = 200, .body = buf_all(*zipped ? &s->zipped : &s->body) };
     http_answer_add_header(out, "content-type", SPAN("application/json"));
     if (q->call.cached)

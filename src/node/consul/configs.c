@@ -47,7 +47,7 @@ static bool is_below_prefix(const struct node *n, struct span key, bool tree)
 bool consul_ops_touch_config_prefix(const struct consul_query *q)
 {
     for (size_t i = 0; i < q->call.n_ops; i++) {
-        const struct coordinate_op *op = &q->call.ops[i];
+        const struct consul_kv_op *op = &q->call.ops[i];
         bool tree = op->verb == COORDINATE_DELETE_TREE || op->verb == COORDINATE_GET_TREE;
         if (is_below_prefix(q->owner->node, op->key, tree))
             return true;
@@ -65,7 +65,7 @@ static void respond_with_error(struct call *call, enum err e, const char *detail
     if (e == ERR_PERMISSION_DENIED && detail)
         consul_format_response(&call->arena, 403, &a, "Permission denied: %s", detail);
     else
-        consul_error_response(e, detail, &call->arena, &a);
+        consul_build_error_response(e, detail, &call->arena, &a);
     consul_respond(call, &a);
 }
 
@@ -81,7 +81,7 @@ struct entry_encoder {
 static void build_entry(const struct entry_encoder *x, struct span value, struct arena *arena,
                         struct http_answer *out)
 {
-    struct coordinate_entry entry = {
+    struct consul_kv_entry entry = {
         .key = x->asked.name, .value = value, .created = 1, .modified = x->index
     };
     consul_build_kv_response(&x->asked, &entry, 1, arena, out);
@@ -127,7 +127,7 @@ static void respond_with_document(const struct config_query *c, const struct con
     x->index = index;
     build_entry(x, SPAN_NONE, &call->arena, &x->head);
     consul_add_meta_headers(q, (uint64_t)index, &x->head);
-    call_encode(call, &x->encoder, on_encoded, &x->head);
+    call_run_response_encoder(call, &x->encoder, on_encoded, &x->head);
 }
 
 static void respond_with_entries(const struct config_query *c, const struct config_poll_result *r,
@@ -139,13 +139,13 @@ static void respond_with_entries(const struct config_query *c, const struct conf
     struct arena scratch;
     size_t bytes = 0;
     arena_open(&scratch, &call->node->alloc);
-    struct coordinate_entry *entries = ARENA_ARRAY(&scratch, struct coordinate_entry, r->n + 1);
+    struct consul_kv_entry *entries = ARENA_ARRAY(&scratch, struct consul_kv_entry, r->n + 1);
     for (size_t i = 0; i < r->n; i++) {
         entries[i] =
-            (struct coordinate_entry){ .key = ARENA_JOIN(&scratch, c->folder, r->configs[i].key),
-                                       .value = r->configs[i].value,
-                                       .created = 1,
-                                       .modified = index };
+            (struct consul_kv_entry){ .key = ARENA_JOIN(&scratch, c->folder, r->configs[i].key),
+                                      .value = r->configs[i].value,
+                                      .created = 1,
+                                      .modified = index };
         bytes += consul_kv_estimate_entry_bytes(entries[i].key, entries[i].value.len);
     }
     enum err e = call_reserve_response_memory(call, bytes);

@@ -56,7 +56,7 @@ static bool may_read(void *context, struct span ns, struct span service)
 static bool may_read_record(void *context, struct span key)
 {
     const struct consul_query *q = context;
-    return call_is_item_allowed(&q->request, call_key_resource(CALL_READ, key));
+    return call_is_item_allowed(&q->request, call_acl_resource_for_key(CALL_READ, key));
 }
 
 enum err consul_reserve_memory(void *query, size_t bytes)
@@ -74,7 +74,7 @@ static struct span datacenter_of(const struct consul_query *q)
 
 static bool is_remote(const struct consul_query *q)
 {
-    return registry_is_other_region(q->owner->node, q->call.datacenter);
+    return registry_is_name_of_other_region(q->owner->node, q->call.datacenter);
 }
 
 static bool names_service(enum consul_op op)
@@ -122,7 +122,7 @@ static size_t members_of(struct node *n, struct consul_member *out, size_t *self
     for (size_t i = 0; i < replica_cluster(n)->n; i++) {
         const struct member *m = &replica_cluster(n)->members[i];
         struct consul_member *to = &out[count];
-        if (!registry_get_member_node(n, i, &n->turn, &to->place))
+        if (!registry_get_catalog_node_of_member(n, i, &n->turn, &to->place))
             continue;
         to->leads = m->id == replica_leader_id(n);
         to->alive = m->id == n->header.member_id || peers_connected(n, m->id);
@@ -148,7 +148,7 @@ void consul_encode_catalog(struct consul_query *q, const struct catalog *c, stru
                                 .charge = consul_reserve_memory,
                                 .context = q };
     view.n_members = members_of(n, members, &view.self);
-    consul_write_read_response(&q->call, &view, body, &q->owner->arena, out);
+    consul_build_read_response(&q->call, &view, body, &q->owner->arena, out);
 }
 
 static struct span decimal(struct call *call, uint64_t value)
@@ -188,7 +188,7 @@ static void respond_from_catalog(struct consul_query *q, const struct catalog *c
     bool zipped = false;
     if (q->call.consistency == CONSUL_CONSISTENT && region_of(q) &&
         region_of(q)->age_ms > CATALOG_AWAY_MS)
-        consul_text_response(
+        consul_build_text_response(
             500, SPAN("No path to datacenter: remove ?consistent to read its last known catalog"),
             &a);
     else
@@ -206,7 +206,7 @@ static void respond_from_catalog(struct consul_query *q, const struct catalog *c
 
 /* ---- blocking queries ---- */
 
-bool consul_result_changed(const struct consul_query *q, const struct catalog *c)
+bool consul_query_result_has_changed(const struct consul_query *q, const struct catalog *c)
 {
     if (q->call.kind == CONSUL_KEYS)
         return consul_keys_have_changed(q);
@@ -231,12 +231,12 @@ static void wait_for_change(struct consul_query *q, int64_t wait_ms)
 static void read_catalog(struct consul_query *q, const struct catalog *c)
 {
     uint64_t index = index_for_client(q, c);
-    bool behind = consul_index_is_behind_client(index, q->call.index);
+    bool behind = consul_client_has_seen_newer_index(index, q->call.index);
     int64_t wait_ms =
         q->call.wait_ms + q->call.wait_ms / 16 *
                               (int64_t)(prng_below(&q->owner->node->state.consul->prng, 256)) / 256;
     if (behind)
-        wait_ms = consul_remaining_index_wait_ms(q);
+        wait_ms = consul_remaining_catch_up_wait_ms(q);
     if (!q->call.blocks || q->request.timed_out || (behind ? wait_ms <= 0 : index != q->call.index))
         respond_from_catalog(q, c);
     else
@@ -279,7 +279,7 @@ static struct span select_readable(struct consul_query *q, struct span list)
     if (!q->request.auth_enabled ||
         call_is_item_allowed(
             &q->request,
-            call_prefix_resource(CALL_READ, SPAN(CATALOG_SERVICES CATALOG_NS "/"), arena)))
+            call_acl_resource_for_prefix(CALL_READ, SPAN(CATALOG_SERVICES CATALOG_NS "/"), arena)))
         return SPAN("*");
     buf_open(&b, arena->alloc);
     for (size_t i = 0, start = 0; i < list.len && i < CONSUL_READABLE_BYTES_MAX; i++) {
@@ -368,7 +368,7 @@ static bool is_fresh_enough(struct consul_query *q)
 static void run(struct call_request *request)
 {
     struct consul_query *q = request->context;
-    consul_stop_waiting(q);
+    consul_unregister_blocking_query(q);
     if (!is_fresh_enough(q))
         return;
     if (q->call.entry)
@@ -404,7 +404,7 @@ static void refused(struct call_request *request, enum err e)
         call_end(q->owner, e);
         return;
     }
-    consul_json_response(SPAN("true"), &a);
+    consul_build_json_response(SPAN("true"), &a);
     consul_respond(q->owner, &a);
 }
 
@@ -426,7 +426,7 @@ static void revoke_unused_lease(const struct consul_query *q)
 static void gone(struct call_request *request)
 {
     revoke_unused_lease(request->context);
-    consul_stop_waiting(request->context);
+    consul_unregister_blocking_query(request->context);
 }
 
 static const struct call_ops query_ops = {
@@ -501,7 +501,8 @@ static void describe_lookup(struct consul_query *q)
     if (names_service(op) || op == CONSUL_AGENT_HEALTH_NAME)
         q->resource = service_key(q, q->call.name);
     else
-        q->resource = call_key_resource(servers ? CALL_USER : CALL_ANYONE, SPAN(CATALOG_SERVICES));
+        q->resource =
+            call_acl_resource_for_key(servers ? CALL_USER : CALL_ANYONE, SPAN(CATALOG_SERVICES));
     q->request.unmetered = servers || op == CONSUL_STATUS_LEADER || op == CONSUL_STATUS_PEERS;
 }
 
@@ -537,7 +538,7 @@ static void submit(struct consul_query *q)
     else if (q->call.kind == CONSUL_WRITE)
         describe_registration(q);
     else if (q->call.kind == CONSUL_PREPARED)
-        consul_queries_set_acl_resources(q);
+        consul_prepared_query_set_acl_resources(q);
     else
         describe_lookup(q);
     if (q->call.op == CONSUL_QUERY_EXECUTE || q->call.op == CONSUL_AGENT_SERVICE ||
@@ -557,7 +558,7 @@ static bool passes_origin_check(const struct call *call)
 static void refuse_datacenter(struct call *call, const char *text)
 {
     struct http_answer a;
-    consul_text_response(500, span_text(text), &a);
+    consul_build_text_response(500, span_text(text), &a);
     http_answer_add_header(&a, "x-consul-index", SPAN("1"));
     http_answer_add_header(&a, "x-consul-knownleader", SPAN("false"));
     http_answer_add_header(&a, "x-consul-lastcontact", SPAN("0"));
@@ -626,16 +627,17 @@ static bool adopt_agent_node(struct consul_query *q)
     if (!http_header_find(&call->http, CONSUL_NODE_HEADER, &q->agent_node))
         return true;
     if (!c) {
-        consul_error_response(ERR_UNHEALTHY, NULL, &call->arena, &a);
+        consul_build_error_response(ERR_UNHEALTHY, NULL, &call->arena, &a);
     } else if (call->node->machine.level < AGENTS_LEVEL) {
-        consul_text_response(500, SPAN("agents need cluster version 14: upgrade all members"), &a);
+        consul_build_text_response(500, SPAN("agents need cluster version 14: upgrade all members"),
+                                   &a);
     } else if (!consul_is_node_name(q->agent_node) || !utf8_valid(q->agent_node)) {
-        consul_text_response(400, SPAN("Invalid node name in X-Confman-Node"), &a);
+        consul_build_text_response(400, SPAN("Invalid node name in X-Confman-Node"), &a);
     } else if (is_abandoned_write(q)) {
-        consul_text_response(500, SPAN("The agent has closed the connection"), &a);
+        consul_build_text_response(500, SPAN("The agent has closed the connection"), &a);
     } else {
         struct span key =
-            catalog_agent_key_for_node(c, SPAN(CATALOG_NS), q->agent_node, &call->arena);
+            catalog_node_name_to_agent_key_part(c, SPAN(CATALOG_NS), q->agent_node, &call->arena);
         if (!catalog_parse_address(key, &ip) || span_equal(key, q->agent)) {
             q->agent = key;
             return true;
@@ -665,7 +667,7 @@ static void decode(struct call *call)
         return;
     }
     if (q->call.kind != CONSUL_STATE && !call->from->relayed)
-        q->agent = registry_caller_host(call, &call->http);
+        q->agent = registry_get_caller_host_ip(call, &call->http);
     /* Catalog reads normally ignore CONSUL_NODE_HEADER. Keep it for /v1/health/node, from which a
      * `confman agent` reads the maintenance state of its own node. */
     else if (q->call.op == CONSUL_HEALTH_NODE)
@@ -680,7 +682,7 @@ static void decode(struct call *call)
 
 static const struct work_ops protocol = { .protocol = "consul",
                                           .decode = decode,
-                                          .problem = consul_error_response };
+                                          .problem = consul_build_error_response };
 
 static struct span find_token(struct call *call, const struct http_request *r)
 {
@@ -706,7 +708,7 @@ static void adopt_consul_token(struct call *call, struct http_request *r)
     struct consul_token imported;
     if (!token.len)
         return;
-    if (consul_token_derive(token, cipher_hash, &call->arena, &imported))
+    if (consul_token_derive_from_secret(token, cipher_hash, &call->arena, &imported))
         token = imported.key;
     struct http_header *headers =
         ARENA_ARRAY(&call->arena, struct http_header, r->header_count + 1);
@@ -737,7 +739,7 @@ static void consul_open(struct call *call, const struct http_request *r)
     call_accept_http(call, &http, &protocol);
 }
 
-void consul_run_forwarded(struct call *call, const struct http_request *r, enum err refusal)
+void consul_run_forwarded_request(struct call *call, const struct http_request *r, enum err refusal)
 {
     struct consul_query *q = ARENA_NEW(&call->arena, struct consul_query);
     call->protocol = q;
@@ -823,5 +825,5 @@ const struct subsystem consul_subsystem = { .name = "consul",
                                             .stop = consul_wake_all_queries,
                                             .serves = "consul",
                                             .listens = offsetof(struct params, listen_consul),
-                                            .problem = consul_error_response,
+                                            .problem = consul_build_error_response,
                                             .request = consul_open };

@@ -15,7 +15,8 @@ extern const struct subsystem consul_subsystem;
 struct call;
 struct http_request;
 /* Runs a request that another region has forwarded, or fails it if `refusal` is not ERR_OK. */
-void consul_run_forwarded(struct call *call, const struct http_request *r, enum err refusal);
+void consul_run_forwarded_request(struct call *call, const struct http_request *r,
+                                  enum err refusal);
 
 struct node;
 /* Returns true if the Consul key is below --consul-config-prefix. It then sets the environment and

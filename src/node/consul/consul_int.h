@@ -57,8 +57,8 @@ struct consul_query {
     size_t earlier_bytes;
     void (*step)(struct consul_query *q,
                  const struct reply *reply); /* Called with the reply to the query's proposal. */
-    struct coordinate_plan plan;
-    struct coordinate_session session;
+    struct consul_kv_plan plan;
+    struct consul_session session;
     struct span event; /* the event being fired */
 };
 
@@ -91,7 +91,7 @@ struct consul_deletion {
     struct span key;
 };
 
-struct consul_waits {
+struct consul_blocking_queries {
     /* The auth revision at which the permissions of all blocked queries were last checked. It is
      * reset to 0 to force another check. */
     uint64_t auth_revision;
@@ -117,7 +117,7 @@ void consul_suspend_blocking_query(struct consul_query *q, enum consul_topic_kin
 int64_t consul_remaining_wait_ms(struct consul_query *q);
 /* Returns how much longer the query may wait for this member to reach the client's index. A query
  * uses either this function or consul_remaining_wait_ms, never both. */
-int64_t consul_remaining_index_wait_ms(struct consul_query *q);
+int64_t consul_remaining_catch_up_wait_ms(struct consul_query *q);
 /* Forgets which keys have changed recently; call it after loading a checkpoint. Blocking queries
  * then assume that any key may have changed up to the checkpoint's revision. This is necessary
  * because a checkpoint does not show which keys were deleted, or which writes a restore has
@@ -126,13 +126,13 @@ void consul_reset_change_history(struct node *n);
 /* True if `key` was deleted after revision `since`. Unless `kind` is CONSUL_OF_KEY, `key` is a
  * prefix and any deletion under it counts. Also returns true if the record of recent deletions does
  * not reach back to `since`. */
-bool consul_was_deleted_since(struct node *n, enum consul_topic_kind kind, struct span key,
-                              int64_t since);
+bool consul_key_may_have_been_deleted_since(struct node *n, enum consul_topic_kind kind,
+                                            struct span key, int64_t since);
 /* Returns an upper bound on the revision of the last change to any Consul key. */
 int64_t consul_newest_key_revision(struct node *n);
-void consul_stop_waiting(struct consul_query *q);
-void consul_blocking_queries_open(struct node *n, struct consul_waits *w);
-void consul_blocking_queries_close(struct node *n, struct consul_waits *w);
+void consul_unregister_blocking_query(struct consul_query *q);
+void consul_blocking_queries_open(struct node *n, struct consul_blocking_queries *w);
+void consul_blocking_queries_close(struct node *n, struct consul_blocking_queries *w);
 void consul_blocking_queries_on_applied(struct node *n, const struct machine_done *d);
 /* Wakes the queries affected by the last change of `c`, which may be a copy of another region's
  * catalog. */
@@ -171,8 +171,8 @@ struct consul_session_checks {
 
 struct consul_api {
     struct prng prng; /* jitter for wait times, and the choice of event slots */
-    struct consul_waits waits;
-    struct shares shares;
+    struct consul_blocking_queries waits;
+    struct response_cache shares;
     struct consul_sessions sessions;
     struct consul_session_checks session_checks;
 };
@@ -184,7 +184,7 @@ void consul_encode_catalog(struct consul_query *q, const struct catalog *c, stru
 enum err consul_reserve_memory(void *query, size_t bytes) MUST_CHECK;
 void consul_respond(struct call *call, const struct http_answer *a);
 /* True if the result differs from what the client already has. */
-bool consul_result_changed(const struct consul_query *q, const struct catalog *c);
+bool consul_query_result_has_changed(const struct consul_query *q, const struct catalog *c);
 
 void consul_respond_error(struct call *call, enum err e);
 /* Adds the X-Consul-Index, X-Consul-KnownLeader and related headers. */
@@ -205,7 +205,8 @@ void consul_keys_handle_request(struct consul_query *q);
 bool consul_keys_have_changed(const struct consul_query *q);
 
 /* Keeps the first `limit` keys that the caller may read. */
-void consul_filter_readable(struct consul_query *q, struct kv_range_result *found, size_t limit);
+void consul_keep_only_readable_keys(struct consul_query *q, struct kv_range_result *found,
+                                    size_t limit);
 struct span
 consul_generate_uuid(struct arena *arena); /* returns a random UUID (RFC 9562, version 4) */
 /* Commits r with the server's own permissions, since it also writes internal records. Calls `step`
@@ -230,7 +231,7 @@ void consul_list_events(struct consul_query *q);
 
 /* ---- queries.c: prepared queries ---- */
 
-void consul_queries_set_acl_resources(struct consul_query *q);
+void consul_prepared_query_set_acl_resources(struct consul_query *q);
 /* Handles every request on prepared queries except executing a query. */
 void consul_handle_prepared_query(struct consul_query *q);
 void consul_execute_prepared_query(struct consul_query *q, const struct catalog *here);
@@ -249,7 +250,8 @@ void consul_session_checks_rebuild(struct node *n);
 void consul_session_checks_on_applied(struct node *n, const struct machine_done *d);
 bool consul_session_checks_evaluate(struct node *n);
 void consul_session_checks_tick(struct node *n);
-/* Finds a check that a session names, as catalog_find_check does. The agent may be NULL. */
+/* Finds a check that a session names, as catalog_find_instance_by_check_id does. The agent may be
+ * NULL. */
 const struct catalog_instance *consul_find_session_check(struct node *n,
                                                          const struct catalog_agent *a,
                                                          struct span id, size_t *at,

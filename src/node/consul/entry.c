@@ -22,7 +22,7 @@ struct consul_registration {
 static void finish(struct call *call, enum err e)
 {
     struct http_answer a;
-    consul_json_response(SPAN("true"), &a);
+    consul_build_json_response(SPAN("true"), &a);
     if (e == ERR_OK)
         consul_respond(call, &a);
     else
@@ -58,7 +58,7 @@ static bool may_write_instances(struct call *call)
     for (uint32_t i = 0; a && i < a->instances.n; i++) {
         const struct kv_version *record = a->instances.items[i]->record;
         if (record && !call_is_item_allowed(&consul_of(call)->request,
-                                            call_key_resource(CALL_PUT, kv_key(record))))
+                                            call_acl_resource_for_key(CALL_PUT, kv_key(record))))
             return false;
     }
     return true;
@@ -71,7 +71,7 @@ static bool may_remove_node(struct call *call)
     const struct catalog_agent *a = agent_of(call);
     const struct kv_version *own = a && a->itself ? a->itself->record : NULL;
     return (!own || call_is_item_allowed(&consul_of(call)->request,
-                                         call_key_resource(CALL_PUT, kv_key(own)))) &&
+                                         call_acl_resource_for_key(CALL_PUT, kv_key(own)))) &&
            may_write_instances(call);
 }
 
@@ -119,7 +119,7 @@ static bool node_has_id(struct call *call)
     struct catalog_record r = { .n_more = 0 };
     const struct catalog_agent *a = agent_of(call);
     if (a && a->itself)
-        catalog_read_instance(a->itself, &call->node->turn, &r);
+        catalog_read_instance_record(a->itself, &call->node->turn, &r);
     return r.n_more > 0;
 }
 
@@ -140,7 +140,7 @@ static bool may_write_node(struct call *call)
     struct span key =
         catalog_build_key(CATALOG_SERVICES, catalog_escape_name(q->call.name_space, turn),
                           SPAN_NONE, q->entering->agent, SPAN_NONE, turn);
-    return call_is_item_allowed(&q->request, call_key_resource(CALL_PUT, key));
+    return call_is_item_allowed(&q->request, call_acl_resource_for_key(CALL_PUT, key));
 }
 
 /* SkipNodeUpdate leaves an existing node alone. A new one is still created if the caller is allowed
@@ -230,7 +230,7 @@ static bool put_check(struct call *call)
 static bool may_follow(struct call *call, const struct catalog_instance *i, struct span address)
 {
     const struct consul_query *q = consul_of(call);
-    struct call_resource instance = call_key_resource(CALL_PUT, kv_key(i->record));
+    struct call_resource instance = call_acl_resource_for_key(CALL_PUT, kv_key(i->record));
     const struct catalog_instance *node = i->agent->itself;
     if (!call_is_item_allowed(&q->request, instance))
         return false;
@@ -244,7 +244,7 @@ static bool needs_new_address(struct call *call, const struct catalog_instance *
                               struct span address)
 {
     struct catalog_record r;
-    catalog_read_instance(i, &call->node->turn, &r);
+    catalog_read_instance_record(i, &call->node->turn, &r);
     return r.n_more && span_is(r.more[0].name, FOLLOWS) && !span_equal(r.address, address) &&
            may_follow(call, i, address);
 }
@@ -437,7 +437,7 @@ static bool may_put(struct call *call, struct span id, const struct catalog_reco
     const struct catalog_instance *i = a ? catalog_find_instance(a, id) : NULL;
     struct catalog_write w = make_write(call, CATALOG_PUT, id);
     if (i && i->record &&
-        !call_is_item_allowed(request, call_key_resource(CALL_PUT, kv_key(i->record))))
+        !call_is_item_allowed(request, call_acl_resource_for_key(CALL_PUT, kv_key(i->record))))
         return false;
     if (!record)
         return true;
@@ -445,8 +445,9 @@ static bool may_put(struct call *call, struct span id, const struct catalog_reco
     struct catalog_key_parts p =
         catalog_key_parts_for_write(registry_catalog(call->node), &w, turn);
     return call_is_item_allowed(
-        request, call_key_resource(CALL_PUT, catalog_build_key(CATALOG_SERVICES, p.ns, p.service,
-                                                               p.agent, p.id, turn)));
+        request,
+        call_acl_resource_for_key(
+            CALL_PUT, catalog_build_key(CATALOG_SERVICES, p.ns, p.service, p.agent, p.id, turn)));
 }
 
 /* The node is written first, so the permissions for the later writes are checked in advance.
@@ -473,8 +474,8 @@ void consul_handle_catalog_write(struct call *call)
         return;
     }
     q->entering = ARENA_NEW(&call->arena, struct consul_registration);
-    q->entering->agent =
-        catalog_agent_key_for_node(c, q->call.name_space, q->call.entry->node, &call->arena);
+    q->entering->agent = catalog_node_name_to_agent_key_part(c, q->call.name_space,
+                                                             q->call.entry->node, &call->arena);
     if (q->call.op == CONSUL_CATALOG_DEREGISTER) {
         deregister(call);
         return;
@@ -485,7 +486,8 @@ void consul_handle_catalog_write(struct call *call)
     bool known = catalog_parse_address(q->entering->agent, &ip);
     struct span address = q->call.entry->facts.address;
     if (!known && call->node->machine.level < MACHINE_LEVEL_CHECKS) {
-        consul_text_response(500, SPAN("a member of the cluster does not know such nodes yet"), &a);
+        consul_build_text_response(
+            500, SPAN("a member of the cluster does not know such nodes yet"), &a);
         consul_respond(call, &a);
     } else if (known && catalog_parse_address(address, &told) &&
                memcmp(told.bytes, ip.bytes, sizeof(ip.bytes)) != 0) {
@@ -493,7 +495,7 @@ void consul_handle_catalog_write(struct call *call)
                                (int)q->entering->agent.len, (const char *)q->entering->agent.data);
         consul_respond(call, &a);
     } else if (known && claims_special_address(call, &ip)) {
-        consul_text_response(
+        consul_build_text_response(
             400,
             SPAN("Invalid node name: it stands for a loopback, link-local or multicast address "
                  "that is not the caller's; choose another name"),
@@ -502,7 +504,7 @@ void consul_handle_catalog_write(struct call *call)
     } else if (moves_foreign_instances(call) || !may_put_instances(call)) {
         call_refuse(&q->request, ERR_PERMISSION_DENIED);
     } else if (!checks_have_instances(call)) {
-        consul_text_response(500, SPAN("Missing service registration"), &a);
+        consul_build_text_response(500, SPAN("Missing service registration"), &a);
         consul_respond(call, &a);
     } else {
         next_stage(call, ERR_OK);

@@ -39,10 +39,11 @@ void consul_events_set_acl_resources(struct consul_query *q)
     bool fires = q->call.op == CONSUL_EVENT_FIRE;
     q->request.writes = fires;
     if (fires)
-        q->resource = call_key_resource(CALL_PUT, event_prefix(q, q->call.name));
+        q->resource = call_acl_resource_for_key(CALL_PUT, event_prefix(q, q->call.name));
     else /* Any user may list all events; the result is filtered by permission. */
-        q->resource = call_prefix_resource(q->call.event.len ? CALL_READ : CALL_USER,
-                                           event_prefix(q, q->call.event), &q->owner->arena);
+        q->resource =
+            call_acl_resource_for_prefix(q->call.event.len ? CALL_READ : CALL_USER,
+                                         event_prefix(q, q->call.event), &q->owner->arena);
 }
 
 /* ---- firing ---- */
@@ -51,7 +52,7 @@ static void on_fired(struct consul_query *q, const struct reply *reply)
 {
     struct http_answer a;
     (void)reply;
-    consul_json_response(q->event, &a);
+    consul_build_json_response(q->event, &a);
     consul_respond(q->owner, &a);
 }
 
@@ -115,10 +116,11 @@ void consul_fire_event(struct consul_query *q)
     }
     if (event_share_is_used_up(q)) {
         struct http_answer a;
-        consul_text_response(429,
-                             SPAN("Too many events: another one would displace a recent event of "
-                                  "another user. Try again in a minute"),
-                             &a);
+        consul_build_text_response(
+            429,
+            SPAN("Too many events: another one would displace a recent event of "
+                 "another user. Try again in a minute"),
+            &a);
         consul_respond(call, &a);
         return;
     }
@@ -168,7 +170,7 @@ static void respond_with_events(struct consul_query *q, const struct kv_range_re
         buf_span(&b, kv_value(found->items[i]));
     }
     buf_u8(&b, ']');
-    consul_json_response(buf_all(&b), &a);
+    consul_build_json_response(buf_all(&b), &a);
     consul_add_meta_headers(q, index, &a);
     consul_respond(q->owner, &a);
     buf_close(&b);
@@ -179,14 +181,14 @@ void consul_list_events(struct consul_query *q)
     struct kv_range_result found;
     struct span root = q->resource.key;
     bool filtered = !call_is_item_allowed(
-        &q->request, call_prefix_resource(CALL_READ, root, &q->owner->node->turn));
+        &q->request, call_acl_resource_for_prefix(CALL_READ, root, &q->owner->node->turn));
     enum err e = read_newest(q, root, filtered ? 0 : LISTED_MAX, &found);
     if (e != ERR_OK) {
         consul_respond_error(q->owner, e);
         return;
     }
     if (filtered)
-        consul_filter_readable(q, &found, LISTED_MAX);
+        consul_keep_only_readable_keys(q, &found, LISTED_MAX);
     uint64_t index = found.n ? consul_blocking_index_for_event(kv_value(found.items[0])) : 1;
     if (q->call.blocks && !q->request.timed_out && q->call.index == index)
         consul_suspend_blocking_query(q, CONSUL_OF_TREE, SPAN_NONE, root,

@@ -15,12 +15,13 @@ enum {
 };
 #define FOR_EVER_S INT64_C(3153600000) /* lease of a session without a TTL: 100 years */
 
-void consul_filter_readable(struct consul_query *q, struct kv_range_result *found, size_t limit)
+void consul_keep_only_readable_keys(struct consul_query *q, struct kv_range_result *found,
+                                    size_t limit)
 {
     size_t kept = 0;
     for (size_t i = 0; i < found->n && kept < limit; i++)
         if (call_is_item_allowed(&q->request,
-                                 call_key_resource(CALL_READ, kv_key(found->items[i]))))
+                                 call_acl_resource_for_key(CALL_READ, kv_key(found->items[i]))))
             found->items[kept++] = found->items[i];
     found->n = kept;
 }
@@ -88,7 +89,7 @@ bool consul_keys_have_changed(const struct consul_query *q)
     if (!is_tree(q)) {
         const struct kv_version *v = kv_get(n->machine.kv, place, 0);
         return v ? v->mod_revision != since
-                 : consul_was_deleted_since(n, CONSUL_OF_KEY, place, since);
+                 : consul_key_may_have_been_deleted_since(n, CONSUL_OF_KEY, place, since);
     }
     if (q->prefix_revision > since)
         return true; /* A change is already known, so the prefix need not be scanned. */
@@ -98,7 +99,7 @@ bool consul_keys_have_changed(const struct consul_query *q)
     struct kv_range r = {
         .key = place, .range_end = kv_prefix_end(place, &n->turn), .limit = 1, .min_mod = since + 1
     };
-    return consul_was_deleted_since(n, CONSUL_OF_TREE, place, since) ||
+    return consul_key_may_have_been_deleted_since(n, CONSUL_OF_TREE, place, since) ||
            kv_range(n->machine.kv, &r, &n->turn, &found) != ERR_OK || found.n > 0;
 }
 
@@ -140,16 +141,16 @@ static void encode_entries(struct consul_query *q, const struct kv_range_result 
                            struct http_answer *out)
 {
     struct node *n = q->owner->node;
-    struct coordinate_entry *list = ARENA_ARRAY(&n->turn, struct coordinate_entry, found->n + 1);
+    struct consul_kv_entry *list = ARENA_ARRAY(&n->turn, struct consul_kv_entry, found->n + 1);
     for (size_t i = 0; i < found->n; i++)
-        consul_kv_read_entry(n->machine.kv, found->items[i], &n->turn, &list[i]);
+        consul_kv_entry_from_kv_version(n->machine.kv, found->items[i], &n->turn, &list[i]);
     consul_build_kv_response(&q->call, list, found->n, &q->owner->arena, out);
 }
 
 /* The response to a large ?recurse query. */
 struct tree_encoder {
     struct encoder encoder; /* must be first */
-    struct coordinate_entry *entries;
+    struct consul_kv_entry *entries;
     size_t n;
     bool pretty;
     struct http_answer head; /* the response without its body */
@@ -186,22 +187,22 @@ static void respond_with_large_tree(struct consul_query *q, const struct kv_rang
     struct arena *arena = &q->owner->arena;
     struct tree_encoder *x = ARENA_NEW(arena, struct tree_encoder);
     *x = (struct tree_encoder){ .encoder = { .encode = encode_tree },
-                                .entries = ARENA_ARRAY(arena, struct coordinate_entry, found->n),
+                                .entries = ARENA_ARRAY(arena, struct consul_kv_entry, found->n),
                                 .n = found->n,
                                 .pretty = q->call.pretty };
     /* The encoder already handles ?pretty, so keep consul_respond from indenting the body again. */
     q->call.pretty = false;
     for (size_t i = 0; i < found->n; i++) {
-        struct coordinate_entry *e = &x->entries[i];
-        consul_kv_read_entry(n->machine.kv, found->items[i], &n->turn, e);
+        struct consul_kv_entry *e = &x->entries[i];
+        consul_kv_entry_from_kv_version(n->machine.kv, found->items[i], &n->turn, e);
         e->key = arena_copy(arena, e->key);
         e->value = arena_copy(arena, e->value);
         e->session = arena_copy(arena, e->session);
         x->encoder.input_bytes += e->key.len + e->value.len;
     }
-    consul_json_response(SPAN_NONE, &x->head);
+    consul_build_json_response(SPAN_NONE, &x->head);
     consul_add_meta_headers(q, index, &x->head);
-    call_encode(q->owner, &x->encoder, on_tree_encoded, &x->head);
+    call_run_response_encoder(q->owner, &x->encoder, on_tree_encoded, &x->head);
 }
 
 static struct span node_of(struct consul_query *q, struct span agent)
@@ -215,8 +216,7 @@ static void encode_sessions(struct consul_query *q, const struct kv_range_result
 {
     struct node *n = q->owner->node;
     size_t count = 0;
-    struct coordinate_session *list =
-        ARENA_ARRAY(&n->turn, struct coordinate_session, found->n + 1);
+    struct consul_session *list = ARENA_ARRAY(&n->turn, struct consul_session, found->n + 1);
     struct span *nodes = ARENA_ARRAY(&n->turn, struct span, found->n + 1);
     for (size_t i = 0; i < found->n; i++) {
         if (!consul_session_decode(found->items[i], &n->turn, &list[count]))
@@ -239,7 +239,7 @@ static void respond_to_read(struct consul_query *q)
     bool filtered = allowed != ERR_OK;
     enum err e = allowed == ERR_USER_EMPTY ? ERR_OK : read_range(q, &found);
     if (e == ERR_OK && filtered)
-        consul_filter_readable(q, &found, ENTRIES_MAX);
+        consul_keep_only_readable_keys(q, &found, ENTRIES_MAX);
     if (e == ERR_OK)
         e = charge_found(q, &found);
     if (e != ERR_OK) {
@@ -271,7 +271,7 @@ static void read_keys(struct consul_query *q)
 {
     struct node *n = q->owner->node;
     bool ahead = q->call.index > (uint64_t)kv_revision(n->machine.kv);
-    int64_t wait_ms = ahead ? consul_remaining_index_wait_ms(q) : q->call.wait_ms;
+    int64_t wait_ms = ahead ? consul_remaining_catch_up_wait_ms(q) : q->call.wait_ms;
     if (!q->call.blocks || q->request.timed_out ||
         (ahead ? wait_ms <= 0 : consul_keys_have_changed(q)) || is_stale_miss(q))
         respond_to_read(q);
@@ -294,18 +294,18 @@ void consul_propose(struct consul_query *q, struct request *r,
 static void respond_with_bool(struct consul_query *q, bool truth)
 {
     struct http_answer a;
-    consul_json_response(truth ? SPAN("true") : SPAN("false"), &a);
+    consul_build_json_response(truth ? SPAN("true") : SPAN("false"), &a);
     consul_respond(q->owner, &a);
 }
 
 static void respond_with_outcome(struct consul_query *q, int64_t revision)
 {
     struct http_answer a;
-    const struct coordinate_plan *p = &q->plan;
+    const struct consul_kv_plan *p = &q->plan;
     if (q->call.op == CONSUL_TXN) {
         consul_build_txn_response(p, revision, &q->owner->arena, &a);
     } else if (p->n_faults && p->faults[0].unknown_session) {
-        consul_text_response(500, span_text(p->faults[0].what), &a);
+        consul_build_text_response(500, span_text(p->faults[0].what), &a);
     } else {
         respond_with_bool(q, !p->n_faults);
         return;
@@ -323,7 +323,7 @@ static void ops_written(struct consul_query *q, const struct reply *reply)
 /* Removes each delete that is directly followed by a put of the same key, because a leader that
  * runs an older release refuses such a transaction. The put alone has the same effect, except that
  * the key keeps its CreateIndex. */
-static void drop_deletes_before_puts(struct coordinate_plan *p)
+static void drop_deletes_before_puts(struct consul_kv_plan *p)
 {
     size_t kept = 0;
     for (size_t i = 0; i < p->n_ops; i++) {
@@ -346,8 +346,8 @@ static void plan_ops(struct consul_query *q)
 {
     struct call *call = q->owner;
     struct node *n = call->node;
-    struct coordinate_plan *p = &q->plan;
-    const struct coordinate_budget budget = { .charge = consul_reserve_memory, .context = q };
+    struct consul_kv_plan *p = &q->plan;
+    const struct consul_kv_budget budget = { .charge = consul_reserve_memory, .context = q };
     enum err e = consul_kv_plan_txn(n->machine.kv, loop_wall_ms(n->loop), q->call.ops,
                                     q->call.n_ops, &budget, &call->arena, p);
     q->earlier_bytes += p->result_bytes;
@@ -390,7 +390,7 @@ static void session_written(struct consul_query *q, const struct reply *reply)
     buf_text(&b, "{\"ID\":\"");
     buf_span(&b, q->session.id);
     buf_text(&b, "\"}");
-    consul_json_response(arena_copy(&q->owner->arena, buf_all(&b)), &a);
+    consul_build_json_response(arena_copy(&q->owner->arena, buf_all(&b)), &a);
     buf_close(&b);
     consul_respond(q->owner, &a);
 }
@@ -436,7 +436,7 @@ static enum check_state_kind check_state(struct consul_query *q, struct span id)
 static bool validate_session_checks(struct consul_query *q)
 {
     struct http_answer a;
-    struct coordinate_session *s = &q->session;
+    struct consul_session *s = &q->session;
     for (size_t i = 0; i < s->n_node_checks + s->n_service_checks; i++) {
         struct span id =
             i < s->n_node_checks ? s->node_checks[i] : s->service_checks[i - s->n_node_checks];
@@ -506,7 +506,7 @@ static void create_session(struct consul_query *q)
         const struct catalog_agent *agent =
             c ? catalog_find_node(c, SPAN(CATALOG_NS), q->call.node) : NULL;
         if (!agent) {
-            consul_text_response(500, SPAN("Missing node registration"), &a);
+            consul_build_text_response(500, SPAN("Missing node registration"), &a);
             consul_respond(q->owner, &a);
             return;
         }
@@ -515,10 +515,11 @@ static void create_session(struct consul_query *q)
     if (!validate_session_checks(q))
         return;
     if (session_share_is_used_up(q)) {
-        consul_text_response(429,
-                             SPAN("Too many sessions: the remaining ones are kept for other users. "
-                                  "Destroy unused sessions, or give them a TTL"),
-                             &a);
+        consul_build_text_response(
+            429,
+            SPAN("Too many sessions: the remaining ones are kept for other users. "
+                 "Destroy unused sessions, or give them a TTL"),
+            &a);
         consul_respond(q->owner, &a);
         return;
     }
@@ -579,8 +580,8 @@ static bool may_control_session(const struct consul_query *q)
 {
     struct span owner = session_owner(q);
     return !owner.len || span_equal(owner, q->request.user) ||
-           call_is_item_allowed(
-               &q->request, call_prefix_resource(CALL_DELETE, SPAN("confman/"), &q->owner->arena));
+           call_is_item_allowed(&q->request, call_acl_resource_for_prefix(
+                                                 CALL_DELETE, SPAN("confman/"), &q->owner->arena));
 }
 
 static void renew_or_destroy_session(struct consul_query *q)
@@ -613,7 +614,7 @@ static bool is_read(const struct consul_query *q)
     return span_is(q->owner->http.method, "GET");
 }
 
-static enum call_verb verb_of(enum coordinate_verb verb)
+static enum call_verb verb_of(enum consul_kv_verb verb)
 {
     if (verb == COORDINATE_SET || verb == COORDINATE_CAS || verb == COORDINATE_LOCK ||
         verb == COORDINATE_UNLOCK)
@@ -630,11 +631,12 @@ static void describe_ops(struct consul_query *q)
     /* Releasing locks is exempt from rate limits, because a refusal would block other clients. */
     q->request.unmetered = q->call.n_ops > 0;
     for (size_t i = 0; i < q->call.n_ops; i++) {
-        const struct coordinate_op *op = &q->call.ops[i];
+        const struct consul_kv_op *op = &q->call.ops[i];
         struct span key = consul_kv_build_store_key(op->key, arena);
         enum call_verb verb = verb_of(op->verb);
         bool tree = op->verb == COORDINATE_DELETE_TREE || op->verb == COORDINATE_GET_TREE;
-        all[i] = tree ? call_prefix_resource(verb, key, arena) : call_key_resource(verb, key);
+        all[i] = tree ? call_acl_resource_for_prefix(verb, key, arena)
+                      : call_acl_resource_for_key(verb, key);
         q->request.writes |= verb != CALL_READ;
         q->request.unmetered &= op->verb == COORDINATE_UNLOCK;
     }
@@ -654,12 +656,12 @@ void consul_keys_set_acl_resources(struct consul_query *q)
         consul_events_set_acl_resources(q);
     } else if (is_read(q)) {
         struct span place = arena_copy(arena, store_key_of(q));
-        q->resource = is_tree(q) ? call_prefix_resource(CALL_ANYONE, place, arena)
-                                 : call_key_resource(CALL_READ, place);
+        q->resource = is_tree(q) ? call_acl_resource_for_prefix(CALL_ANYONE, place, arena)
+                                 : call_acl_resource_for_key(CALL_READ, place);
     } else if (op == CONSUL_KV || op == CONSUL_TXN) {
         describe_ops(q);
     } else {
-        q->resource = call_key_resource(CALL_PUT, SPAN(COORDINATE_SESSIONS));
+        q->resource = call_acl_resource_for_key(CALL_PUT, SPAN(COORDINATE_SESSIONS));
         q->request.writes = op != CONSUL_SESSION_RENEW;
         q->request.unmetered = op != CONSUL_SESSION_CREATE;
     }

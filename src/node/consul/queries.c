@@ -3,14 +3,14 @@
 #include "core/txn/txn.h"
 #include "node/consul/consul_int.h"
 
-void consul_queries_set_acl_resources(struct consul_query *q)
+void consul_prepared_query_set_acl_resources(struct consul_query *q)
 {
     /* Require no specific permission here, only an authenticated user for writes. The key to
      * authorize depends on the prepared query, so each handler checks it after looking the query
      * up. */
     q->request.writes = !span_is(q->owner->http.method, "GET");
     q->resource =
-        call_key_resource(q->request.writes ? CALL_USER : CALL_ANYONE, SPAN(PREPARED_KEYS));
+        call_acl_resource_for_key(q->request.writes ? CALL_USER : CALL_ANYONE, SPAN(PREPARED_KEYS));
     if (q->request.writes)
         q->request.consistency = CALL_STRICT;
 }
@@ -18,13 +18,14 @@ void consul_queries_set_acl_resources(struct consul_query *q)
 static enum err authorize(struct consul_query *q, enum call_verb verb, struct span name)
 {
     return call_authorize_item(
-        &q->request, call_key_resource(verb, prepared_query_key(name, &q->owner->node->turn)));
+        &q->request,
+        call_acl_resource_for_key(verb, prepared_query_key(name, &q->owner->node->turn)));
 }
 
 static void respond_with_text(struct consul_query *q, int status, struct span text)
 {
     struct http_answer a;
-    consul_text_response(status, text, &a);
+    consul_build_text_response(status, text, &a);
     consul_respond(q->owner, &a);
 }
 
@@ -99,7 +100,7 @@ static void respond_with_json(struct consul_query *q, struct buf *body)
 {
     struct http_answer a;
     enum err e = consul_reserve_memory(q, body->len);
-    consul_json_response(buf_all(body), &a);
+    consul_build_json_response(buf_all(body), &a);
     consul_add_meta_headers(q, (uint64_t)kv_revision(q->owner->node->machine.kv), &a);
     if (e == ERR_OK)
         consul_respond(q->owner, &a);
@@ -126,7 +127,7 @@ static void read_one(struct consul_query *q)
     }
     buf_open(&b, &n->alloc);
     buf_text(&b, explains ? "{\"Query\":" : "[");
-    consul_write_query(&found, &b);
+    consul_write_prepared_query(&found, &b);
     buf_text(&b, explains ? "}" : "]");
     respond_with_json(q, &b);
 }
@@ -139,7 +140,7 @@ static void read_all(struct consul_query *q)
     struct prepared_query one;
     struct buf b;
     prepared_query_list(n->machine.kv, &n->turn, &all);
-    consul_filter_readable(q, &all, PREPARED_QUERIES_MAX);
+    consul_keep_only_readable_keys(q, &all, PREPARED_QUERIES_MAX);
     arena_open(&scratch, &n->alloc);
     buf_open(&b, &n->alloc);
     buf_u8(&b, '[');
@@ -148,7 +149,7 @@ static void read_all(struct consul_query *q)
         if (!prepared_query_decode(all.items[i], &scratch, &one))
             continue;
         buf_text(&b, b.len > 1 ? "," : "");
-        consul_write_query(&one, &b);
+        consul_write_prepared_query(&one, &b);
     }
     buf_u8(&b, ']');
     arena_close(&scratch);
@@ -168,8 +169,8 @@ static bool must_wait(struct consul_query *q)
     for (size_t i = 0; i < all.n; i++)
         if (all.items[i]->mod_revision > (int64_t)q->call.index)
             return false;
-    return !consul_was_deleted_since(n, CONSUL_OF_TREE, SPAN(PREPARED_KEYS),
-                                     (int64_t)q->call.index);
+    return !consul_key_may_have_been_deleted_since(n, CONSUL_OF_TREE, SPAN(PREPARED_KEYS),
+                                                   (int64_t)q->call.index);
 }
 
 /* ---- writing definitions ---- */
@@ -179,10 +180,10 @@ static void on_written(struct consul_query *q, const struct reply *reply)
     struct http_answer a;
     (void)reply;
     if (q->call.op == CONSUL_QUERIES)
-        consul_json_response(
+        consul_build_json_response(
             ARENA_JOIN(&q->owner->arena, SPAN("{\"ID\":\""), q->call.id, SPAN("\"}")), &a);
     else
-        consul_empty_response(&a);
+        consul_build_empty_response(&a);
     consul_respond(q->owner, &a);
 }
 
@@ -207,8 +208,8 @@ static void commit(struct consul_query *q, const struct prepared_query *old)
     if (old && (!q->call.definition.len || !span_equal(key, old_key)))
         txn_delete(&t, old_key, SPAN_NONE);
     if (q->call.definition.len) {
-        struct span value =
-            consul_encode_stored_query(old ? old->id : q->call.id, q->call.definition, &n->turn);
+        struct span value = consul_encode_prepared_query_record(old ? old->id : q->call.id,
+                                                                q->call.definition, &n->turn);
         t.ops[t.n_ops++] =
             (struct kv_op){ .type = KV_OP_PUT, .put = { .key = key, .value = value } };
     }

@@ -62,7 +62,7 @@ static void check_free(struct node *n, struct session_check *c)
     mem_free(&n->alloc, c, sizeof(*c) + c->agent.len + c->id.len);
 }
 
-static void link_session(struct node *n, const struct coordinate_session *s, struct span id)
+static void link_session(struct node *n, const struct consul_session *s, struct span id)
 {
     struct map *checks = &index_of(n)->checks;
     uint64_t key = key_of(s->agent, id);
@@ -77,7 +77,7 @@ static void link_session(struct node *n, const struct coordinate_session *s, str
     set_due(n, key);
 }
 
-static void unlink_session(struct node *n, const struct coordinate_session *s, struct span id)
+static void unlink_session(struct node *n, const struct consul_session *s, struct span id)
 {
     struct map *checks = &index_of(n)->checks;
     uint64_t key = key_of(s->agent, id);
@@ -92,10 +92,10 @@ static void unlink_session(struct node *n, const struct coordinate_session *s, s
 /* Calls `visit` for each health check that the session stored in `v` depends on. The session also
  * depends on its node, which is visited as a check with an empty ID. */
 static void each_check(struct node *n, const struct kv_version *v,
-                       void (*visit)(struct node *n, const struct coordinate_session *s,
+                       void (*visit)(struct node *n, const struct consul_session *s,
                                      struct span id))
 {
-    struct coordinate_session s;
+    struct consul_session s;
     arena_reset(&index_of(n)->scratch);
     if (!v || v->tombstone || !consul_session_decode(v, &index_of(n)->scratch, &s) || !s.lease)
         return;
@@ -204,7 +204,7 @@ const struct catalog_instance *consul_find_session_check(struct node *n,
                                                          struct arena *arena)
 {
     const struct catalog_instance *i =
-        a ? catalog_find_check(registry_catalog(n), a, id, at, arena) : NULL;
+        a ? catalog_find_instance_by_check_id(registry_catalog(n), a, id, at, arena) : NULL;
     return i && i->service && span_is(id, CONSUL_HOST_CHECK) ? NULL : i;
 }
 

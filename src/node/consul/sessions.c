@@ -48,7 +48,7 @@ void consul_sessions_on_applied(struct node *n, const struct machine_done *d)
  * cleanup. */
 static void release(struct node *n, struct span key)
 {
-    struct coordinate_plan p;
+    struct consul_kv_plan p;
     struct request r = { .type = REQUEST_TXN,
                          .author = SPAN("session"),
                          .auth_revision = REQUEST_BY_NODE };

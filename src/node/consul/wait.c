@@ -17,7 +17,7 @@ struct consul_topic {
     bool due;
 };
 
-static struct consul_waits *waits_of(struct node *n)
+static struct consul_blocking_queries *waits_of(struct node *n)
 {
     return &n->state.consul->waits;
 }
@@ -41,7 +41,7 @@ static void drop_empty(struct node *n, struct consul_topic *t)
     mem_free(&n->alloc, t, sizeof(*t));
 }
 
-void consul_stop_waiting(struct consul_query *q)
+void consul_unregister_blocking_query(struct consul_query *q)
 {
     struct node *n = q->owner->node;
     struct consul_topic *t = q->topic;
@@ -57,7 +57,7 @@ void consul_stop_waiting(struct consul_query *q)
 
 static struct consul_topic *topic_of(struct node *n, uint64_t key, size_t tree)
 {
-    struct consul_waits *w = waits_of(n);
+    struct consul_blocking_queries *w = waits_of(n);
     struct consul_topic *t = map_get(&w->topics, key);
     if (t)
         return t;
@@ -114,7 +114,7 @@ int64_t consul_remaining_wait_ms(struct consul_query *q)
     return remaining_ms(q, q->call.wait_ms);
 }
 
-int64_t consul_remaining_index_wait_ms(struct consul_query *q)
+int64_t consul_remaining_catch_up_wait_ms(struct consul_query *q)
 {
     return remaining_ms(q, CONSUL_CATCH_UP_MS);
 }
@@ -123,7 +123,7 @@ int64_t consul_remaining_index_wait_ms(struct consul_query *q)
 
 static void record_deletion(struct node *n, const struct kv_version *gone)
 {
-    struct consul_waits *w = waits_of(n);
+    struct consul_blocking_queries *w = waits_of(n);
     struct consul_deletion *g = &w->gone[w->gone_at];
     struct span key = kv_key(gone);
     if (g->revision)
@@ -137,7 +137,7 @@ static void record_deletion(struct node *n, const struct kv_version *gone)
 
 static void clear_deletions(struct node *n)
 {
-    struct consul_waits *w = waits_of(n);
+    struct consul_blocking_queries *w = waits_of(n);
     for (size_t i = 0; i < CONSUL_GONE_MAX; i++) {
         mem_free(&n->alloc, (void *)(uintptr_t)w->gone[i].key.data, w->gone[i].key.len);
         w->gone[i] = (struct consul_deletion){ .revision = 0 };
@@ -146,15 +146,15 @@ static void clear_deletions(struct node *n)
 
 void consul_reset_change_history(struct node *n)
 {
-    struct consul_waits *w = waits_of(n);
+    struct consul_blocking_queries *w = waits_of(n);
     clear_deletions(n);
     w->loaded = w->gone_since = w->newest_key = kv_revision(n->machine.kv);
 }
 
-bool consul_was_deleted_since(struct node *n, enum consul_topic_kind about, struct span key,
-                              int64_t since)
+bool consul_key_may_have_been_deleted_since(struct node *n, enum consul_topic_kind about,
+                                            struct span key, int64_t since)
 {
-    const struct consul_waits *w = waits_of(n);
+    const struct consul_blocking_queries *w = waits_of(n);
     for (size_t i = 0; i < CONSUL_GONE_MAX; i++)
         if (w->gone[i].revision > since &&
             (about == CONSUL_OF_KEY ? span_equal(w->gone[i].key, key)
@@ -170,7 +170,7 @@ int64_t consul_newest_key_revision(struct node *n)
 
 /* ---- waking queries ---- */
 
-static void set_due(struct consul_waits *w, struct consul_topic *t)
+static void set_due(struct consul_blocking_queries *w, struct consul_topic *t)
 {
     t->at = t->first;
     if (t->due)
@@ -192,7 +192,7 @@ static struct consul_topic *wake_topic(struct node *n, enum consul_topic_kind ab
 
 static void wake_key_topics(struct node *n, const struct kv_version *now)
 {
-    const struct consul_waits *w = waits_of(n);
+    const struct consul_blocking_queries *w = waits_of(n);
     struct span key = kv_key(now);
     wake_topic(n, CONSUL_OF_KEY, SPAN_NONE, key);
     for (size_t len = 0; len <= key.len && len <= CONSUL_TREE_MAX; len++) {
@@ -217,7 +217,7 @@ void consul_wake_affected_queries(struct node *n, const struct catalog *c)
 {
     /* Get the services and nodes that the last change affected. The list is already up to date,
      * because the registry subsystem handles each change before the Consul subsystem does. */
-    const struct catalog_touch *list;
+    const struct catalog_invalidated_query *list;
     size_t count = catalog_get_invalidated_queries(c, &list);
     for (size_t i = 0; i < count; i++) {
         if (list[i].service.len)
@@ -248,7 +248,7 @@ void consul_blocking_queries_on_applied(struct node *n, const struct machine_don
 
 void consul_wake_all_queries(struct node *n)
 {
-    struct consul_waits *w = waits_of(n);
+    struct consul_blocking_queries *w = waits_of(n);
     consul_reset_change_history(n);
     for (size_t i = 0; i < w->topics.cap; i++) {
         struct consul_topic *t = w->topics.slots[i].value;
@@ -280,7 +280,7 @@ static void check_permissions(struct node *n, struct consul_query *q)
 
 void consul_wake_queries_on_acl_change(struct node *n)
 {
-    struct consul_waits *w = waits_of(n);
+    struct consul_blocking_queries *w = waits_of(n);
     int64_t now_ms = loop_now_ms(n->loop);
     if (now_ms < w->next_auth_check_ms || w->auth_revision == auth_revision(n->machine.auth))
         return;
@@ -302,14 +302,14 @@ static bool wake_one(struct consul_topic *t)
     CHECK(q->topic == t);
     t->at = q->next;
     q->prefix_revision = t->revision;
-    if (q->request.timed_out || consul_result_changed(q, consul_get_catalog_for_query(q)))
+    if (q->request.timed_out || consul_query_result_has_changed(q, consul_get_catalog_for_query(q)))
         call_resume(&q->request);
     return true;
 }
 
 bool consul_resume_due_queries(struct node *n)
 {
-    struct consul_waits *w = waits_of(n);
+    struct consul_blocking_queries *w = waits_of(n);
     if (!w->due || !registry_catalog(n))
         return false;
     loop_spend(n->loop, CONSUL_WAKE_US);
@@ -329,13 +329,13 @@ bool consul_resume_due_queries(struct node *n)
     return false;
 }
 
-void consul_blocking_queries_open(struct node *n, struct consul_waits *w)
+void consul_blocking_queries_open(struct node *n, struct consul_blocking_queries *w)
 {
     map_open(&w->topics, &n->alloc);
     w->due_end = &w->due;
 }
 
-void consul_blocking_queries_close(struct node *n, struct consul_waits *w)
+void consul_blocking_queries_close(struct node *n, struct consul_blocking_queries *w)
 {
     CHECK(!w->topics.n); /* all calls have ended, so no query can be waiting */
     clear_deletions(n);

@@ -50,9 +50,10 @@ static bool may_read_target(struct consul_query *q, struct span id)
                                  .check = &q->call.check };
     size_t at;
     const struct catalog_instance *i =
-        catalog ? catalog_find_write_target(catalog, &ask, &at, &n->turn) : NULL;
+        catalog ? catalog_find_instance_for_write(catalog, &ask, &at, &n->turn) : NULL;
     return i && i->record &&
-           call_is_item_allowed(&q->request, call_key_resource(CALL_READ, kv_key(i->record)));
+           call_is_item_allowed(&q->request,
+                                call_acl_resource_for_key(CALL_READ, kv_key(i->record)));
 }
 
 void consul_respond_write_error(struct call *call, enum err e)
@@ -76,7 +77,7 @@ static void on_written(struct call *call, enum err e)
     struct span id = c->op == CONSUL_CHECK_REGISTER ? c->service_id : c->name;
     struct http_answer a;
     if (e == ERR_OK) {
-        consul_empty_response(&a);
+        consul_build_empty_response(&a);
     } else if (e == ERR_INSTANCE_NOT_FOUND || e == ERR_CHECK_NOT_FOUND ||
                (e == ERR_PERMISSION_DENIED && id.len && c->op != CONSUL_SERVICE_REGISTER &&
                 !may_read_target(consul_of(call), id))) {
@@ -102,7 +103,7 @@ static void prefer_stored_check(struct consul_query *q)
     if (!c->maintenance_check.len || !catalog)
         return;
     const struct catalog_agent *a = catalog_find_agent(catalog, c->name_space, q->agent);
-    if (a && catalog_find_check(catalog, a, c->maintenance_check, &at, &n->turn)) {
+    if (a && catalog_find_instance_by_check_id(catalog, a, c->maintenance_check, &at, &n->turn)) {
         c->op = CONSUL_CHECK_DEREGISTER;
         c->name = c->maintenance_check;
     }

@@ -18,7 +18,7 @@ static bool may_show(void *context, const struct catalog_service *s)
 
 static bool is_other_region(void *context, struct span name)
 {
-    return registry_is_other_region(context, name);
+    return registry_is_name_of_other_region(context, name);
 }
 
 static bool has_user(const struct node *n)
@@ -31,7 +31,7 @@ static bool exceeds_rate_limit(struct node *n)
     return n->params.rate_limit_dns && !call_admit_user(n, span_text(n->params.dns_user));
 }
 
-void dns_server_count_response(struct dns_server *d, const struct zone_outcome *outcome)
+void dns_server_count_response(struct dns_server *d, const struct dns_zone_outcome *outcome)
 {
     struct metrics *m = &d->node->metrics;
     m->dns_questions++;
@@ -45,12 +45,12 @@ size_t dns_server_answer(struct dns_server *d, const struct dns_client *client, 
 {
     struct node *n = d->node;
     bool udp = client->udp != NULL;
-    struct zone_outcome asked;
+    struct dns_zone_outcome asked;
     /* Answer SERVFAIL while the member cannot serve reads, because a resolver would treat NXDOMAIN
      * as final. */
     bool has_state = cluster_can_serve_reads(n);
     bool asks = has_state && auth_enabled(n->machine.auth);
-    struct zone_view view = {
+    struct dns_zone_view view = {
         .settings = d->settings,
         .datacenter = has_state ? registry_datacenter(n) : SPAN_NONE,
         .catalog = has_state ? registry_catalog(n) : NULL,
@@ -67,7 +67,7 @@ size_t dns_server_answer(struct dns_server *d, const struct dns_client *client, 
         .closed = (asks && !has_user(n)) || (has_state && exceeds_rate_limit(n)),
         .recursion = d->n_recursors && networks_contain(&d->recursion_allowed, client->from)
     };
-    size_t len = zone_answer_query(d->zone, &view, message, udp, room, most, &asked);
+    size_t len = dns_zone_answer_query(d->zone, &view, message, udp, room, most, &asked);
     if (!len)
         return 0;
     n->metrics.consul_queries += asked.query;
@@ -77,7 +77,8 @@ size_t dns_server_answer(struct dns_server *d, const struct dns_client *client, 
         if (dns_forward_start(d, client, message, room, &asked.forward))
             return 0;
         n->metrics.dns_forward_failures++;
-        len = zone_merge_recursor_reply(&d->settings, message, SPAN_NONE, udp, room, most, &asked);
+        len = dns_zone_merge_recursor_reply(&d->settings, message, SPAN_NONE, udp, room, most,
+                                            &asked);
     }
     dns_server_count_response(d, &asked);
     return len;
@@ -134,11 +135,11 @@ static bool open(struct node *n)
     if (!dns_forward_parse_recursors(d, p->dns_recursors))
         return slog_failure("dns-recursors", "give at most 8 IP addresses, such as "
                                              "10.0.0.2,10.0.0.3:5353,[fd00::2]:53");
-    d->settings = (struct zone_settings){ .answer_limit = (uint32_t)p->dns_answer_limit,
-                                          .service_ttl_s = (uint32_t)p->dns_service_ttl,
-                                          .node_ttl_s = (uint32_t)p->dns_node_ttl,
-                                          .only_passing = p->dns_only_passing };
-    d->zone = zone_open(&n->alloc, p->dns_domains, p->datacenter, loop_random(), &reason);
+    d->settings = (struct dns_zone_settings){ .answer_limit = (uint32_t)p->dns_answer_limit,
+                                              .service_ttl_s = (uint32_t)p->dns_service_ttl,
+                                              .node_ttl_s = (uint32_t)p->dns_node_ttl,
+                                              .only_passing = p->dns_only_passing };
+    d->zone = dns_zone_open(&n->alloc, p->dns_domains, p->datacenter, loop_random(), &reason);
     return d->zone ? true : slog_failure("dns-domains", reason);
 }
 
@@ -197,7 +198,7 @@ static void close(struct node *n)
     if (!d)
         return;
     if (d->zone)
-        zone_close(d->zone);
+        dns_zone_close(d->zone);
     arena_close(&d->arena);
     mem_free(&n->alloc, d, sizeof(*d));
 }

@@ -48,8 +48,8 @@ struct dns_client {
 
 struct dns_server {
     struct node *node;
-    struct zone *zone;
-    struct zone_settings settings;
+    struct dns_zone *zone;
+    struct dns_zone_settings settings;
     struct networks allowed, recursion_allowed;
     struct tcp_address recursors[DNS_RECURSORS_MAX];
     size_t n_recursors;
@@ -71,7 +71,7 @@ struct dns_server {
 /* Writes the response to `room` and returns its length, or 0 if there is none to send now. */
 size_t dns_server_answer(struct dns_server *d, const struct dns_client *client, struct span message,
                          uint8_t *room, size_t most);
-void dns_server_count_response(struct dns_server *d, const struct zone_outcome *outcome);
+void dns_server_count_response(struct dns_server *d, const struct dns_zone_outcome *outcome);
 /* True if the address may send queries. Counts the query as dropped otherwise. */
 bool dns_server_is_client_allowed(struct dns_server *d, const uint8_t address[16]);
 
@@ -91,7 +91,7 @@ bool dns_forward_parse_recursors(struct dns_server *d, const char *text);
 /* Queries the recursors for the records that are missing from the response, and responds to the
  * client later. Returns false if a limit is reached or no recursor can be queried. */
 bool dns_forward_start(struct dns_server *d, const struct dns_client *client, struct span message,
-                       const uint8_t *response, const struct zone_forward *forward);
+                       const uint8_t *response, const struct dns_zone_forward *forward);
 /* Call when the waiter's TCP connection has been closed. */
 void dns_forward_detach_tcp_stream(struct dns_waiter *w);
 void dns_forward_cancel_all(struct dns_server *d); /* call after closing the streams */

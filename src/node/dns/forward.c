@@ -18,7 +18,7 @@ struct dns_waiter {
     struct dns_stream *stream; /* NULL over UDP, and after the connection was closed */
     struct udp *udp;
     struct udp_sender sender;
-    struct zone_forward forward;
+    struct dns_zone_forward forward;
     size_t query_len;
     /* The client's query (`query_len` bytes), followed by the partial response that the recursor's
      * reply will complete. */
@@ -77,12 +77,12 @@ static void end_attempt(struct dns_exchange *x)
 
 static void respond(struct dns_server *d, const struct dns_waiter *w, struct span reply)
 {
-    struct zone_outcome outcome = { .forward = w->forward };
+    struct dns_zone_outcome outcome = { .forward = w->forward };
     uint8_t *room = d->room + 2;
     memcpy(room, w->bytes + w->query_len, w->forward.len);
-    size_t len = zone_merge_recursor_reply(&d->settings, span_of(w->bytes, w->query_len), reply,
-                                           w->udp != NULL, room,
-                                           w->udp ? UDP_OUT_BYTES : DNS_TCP_BYTES, &outcome);
+    size_t len = dns_zone_merge_recursor_reply(&d->settings, span_of(w->bytes, w->query_len), reply,
+                                               w->udp != NULL, room,
+                                               w->udp ? UDP_OUT_BYTES : DNS_TCP_BYTES, &outcome);
     dns_server_count_response(d, &outcome);
     d->node->metrics.dns_forward_failures += !reply.len;
     if (w->udp)
@@ -258,7 +258,7 @@ static struct dns_exchange *exchange_for(struct dns_server *d, struct span query
 }
 
 bool dns_forward_start(struct dns_server *d, const struct dns_client *client, struct span message,
-                       const uint8_t *response, const struct zone_forward *forward)
+                       const uint8_t *response, const struct dns_zone_forward *forward)
 {
     uint8_t query[DNS_QUERY_BYTES];
     struct dns_question q;

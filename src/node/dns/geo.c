@@ -29,7 +29,7 @@ struct geo_files {
     uint64_t seen, tried;
     bool busy, learned; /* learned: new measurements since the last compile */
     int64_t began_ms, relearn_ms;
-    struct geo_learner learner;
+    struct geo_rtt_collector learner;
     const char *file; /* the file that the last error message refers to */
     char why[GEO_WHY_MAX];
 };

@@ -45,7 +45,7 @@ static uint8_t bits_of(const uint8_t address[16])
 
 static void sample(void *context, int fd)
 {
-    struct geo_learner *l = context;
+    struct geo_rtt_collector *l = context;
     char peer[TCP_ADDRESS_MAX];
     struct tcp_address a;
     int64_t us = tcp_round_trip_us(fd);
@@ -75,7 +75,7 @@ static void sample(void *context, int fd)
     }
 }
 
-static void publish(struct geo_learner *l)
+static void publish(struct geo_rtt_collector *l)
 {
     struct node *n = l->node;
     struct span key = key_of(n, regions_local_name(n->machine.regions), n->header.member_id);
@@ -136,7 +136,8 @@ static void gather(struct node *n, struct buf *out)
     }
 }
 
-bool geo_add_measurements_to_map(const struct geo_learner *l, struct geo *map, struct alloc *alloc)
+bool geo_add_measurements_to_map(const struct geo_rtt_collector *l, struct geo *map,
+                                 struct alloc *alloc)
 {
     VEC(struct sighting) all = { 0 };
     struct span in = buf_all(&l->published), value, network;
@@ -165,19 +166,19 @@ bool geo_add_measurements_to_map(const struct geo_learner *l, struct geo *map, s
 
 /* ---- lifecycle ---- */
 
-void geo_rtt_collector_open(struct geo_learner *l, struct node *n)
+void geo_rtt_collector_open(struct geo_rtt_collector *l, struct node *n)
 {
-    *l = (struct geo_learner){ .node = n };
+    *l = (struct geo_rtt_collector){ .node = n };
     buf_open(&l->published, &n->alloc);
 }
 
-void geo_rtt_collector_close(struct geo_learner *l)
+void geo_rtt_collector_close(struct geo_rtt_collector *l)
 {
     VEC_CLOSE(&l->measured, &l->node->alloc);
     buf_close(&l->published);
 }
 
-bool geo_rtt_collector_tick(struct geo_learner *l)
+bool geo_rtt_collector_tick(struct geo_rtt_collector *l)
 {
     struct node *n = l->node;
     conn_each_socket(n, SAMPLES_PER_SECOND, sample, l);

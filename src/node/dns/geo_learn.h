@@ -9,16 +9,17 @@
 #include "node/replica/replica.h"
 #include "node/dns/dns.h"
 
-struct geo_learner {
+struct geo_rtt_collector {
     struct node *node;
     VEC(struct measured) measured; /* sorted by network */
     int64_t publish_ms;
     struct buf published; /* the measurements of all regions */
 };
 
-void geo_rtt_collector_open(struct geo_learner *l, struct node *n);
-void geo_rtt_collector_close(struct geo_learner *l);
-bool geo_rtt_collector_tick(struct geo_learner *l); /* true if there are new measurements */
+void geo_rtt_collector_open(struct geo_rtt_collector *l, struct node *n);
+void geo_rtt_collector_close(struct geo_rtt_collector *l);
+bool geo_rtt_collector_tick(struct geo_rtt_collector *l); /* true if there are new measurements */
 /* Adds the measurements to the map. May run on any thread, but not concurrently with
  * geo_rtt_collector_tick. Returns false if the map is full. */
-bool geo_add_measurements_to_map(const struct geo_learner *l, struct geo *map, struct alloc *alloc);
+bool geo_add_measurements_to_map(const struct geo_rtt_collector *l, struct geo *map,
+                                 struct alloc *alloc);

@@ -258,7 +258,8 @@ static void ask_members(struct survey *s)
 static bool may_read(struct survey *s, enum keys_name prefix)
 {
     return call_is_item_allowed(
-        &s->request, call_prefix_resource(CALL_READ, keys_prefix(prefix), &s->request.call->arena));
+        &s->request,
+        call_acl_resource_for_prefix(CALL_READ, keys_prefix(prefix), &s->request.call->arena));
 }
 
 static void add_sinks_and_guards(struct survey *s, struct node *n, struct arena *arena)
@@ -349,8 +350,9 @@ static void add_ca_and_root_key(struct doctor_cluster *c, struct node *n)
     c->has_ca = v && enroll_decode_ca(kv_value(v), &ca);
     /* Do not report a missing CA or root key while a new region is joining. It receives both with
      * the data that regions share. */
-    bool joins = cluster_awaits_region(n) || regions_is_joining(n->machine.regions, 1);
-    c->region_removed = regions_removal_reason(n->machine.regions) != 0;
+    bool joins =
+        cluster_awaits_region(n) || regions_local_region_is_joining_group(n->machine.regions, 1);
+    c->region_removed = regions_local_region_removal_reason(n->machine.regions) != 0;
     c->needs_ca = n->params.managed_tls_dir[0] && (c->region_removed || !joins);
     c->missing_key = joins || c->region_removed ? SPAN_NONE : find_missing_key(n);
     for (struct doctor_member *m = c->members; m < c->members + c->n_members; m++)
@@ -390,9 +392,9 @@ static void respond(struct survey *s)
     add_regions(s, n, &n->turn);
     add_ca_and_root_key(c, n);
     doctor_run_diagnostics(c, &n->turn, &report);
-    struct jsonw *w = http_json_begin(&call->arena);
+    struct jsonw *w = http_begin_json_response(&call->arena);
     doctor_write_report(&report, w);
-    http_json_end(w, 200, &call->arena, &answer);
+    http_finish_json_response(w, 200, &call->arena, &answer);
     call_detach_request(&s->request);
     call_answer_http(call, &answer);
 }
@@ -448,7 +450,7 @@ void doctor_handle_rest(struct call *call)
 
 static void on_tick(struct node *n)
 {
-    doctor_tick_facts(n, &n->state.doctor->history);
+    doctor_sample_counters_and_check_certs(n, &n->state.doctor->history);
 }
 
 static bool open_subsystem(struct node *n)

@@ -117,7 +117,7 @@ static void warn_of_expiry(struct node *n, struct facts_history *h)
     }
 }
 
-void doctor_tick_facts(struct node *n, struct facts_history *h)
+void doctor_sample_counters_and_check_certs(struct node *n, struct facts_history *h)
 {
     if (++h->ticks % SAMPLE_TICKS == 0) {
         h->older = h->newer;

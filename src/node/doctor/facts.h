@@ -19,7 +19,7 @@ struct facts_history {
 };
 
 /* Samples the counters, and logs certificates that are about to expire. Call it every second. */
-void doctor_tick_facts(struct node *n, struct facts_history *h);
+void doctor_sample_counters_and_check_certs(struct node *n, struct facts_history *h);
 void doctor_collect_facts(struct node *n, const struct facts_history *h, struct peer_facts *out,
                           struct peer_tls_fault *fault);
 const struct doctor_sink *doctor_list_sinks(struct node *n, struct arena *arena, size_t *count);

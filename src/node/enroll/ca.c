@@ -122,9 +122,9 @@ static bool verify_record(struct node *n, struct span name, struct span value, s
     return good;
 }
 
-void enroll_verify_ca_key(struct node *n, struct secrets_tally *tally)
+void enroll_verify_ca_key(struct node *n, struct secrets_verify_counts *tally)
 {
-    secrets_verify_prefix(n, keys_prefix(KEYS_CLUSTER_CA), verify_record, tally);
+    secrets_verify_records_under_prefix(n, keys_prefix(KEYS_CLUSTER_CA), verify_record, tally);
 }
 
 bool enroll_ca_key_is_lost(struct node *n)
@@ -290,16 +290,16 @@ static char *list_known_hosts(struct node *n, struct arena *arena)
      * then names localhost, and does not suggest a problem with one member's address. */
     buf_format(&b, "localhost,%s", enroll_local_cert_hosts(n, arena));
     for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++) {
-        enroll_append_address_hosts(m->info.peer_url, arena, &b);
-        enroll_append_address_hosts(m->info.client_url, arena, &b);
+        enroll_append_hosts_from_addresses(m->info.peer_url, arena, &b);
+        enroll_append_hosts_from_addresses(m->info.client_url, arena, &b);
     }
     for (size_t i = 0; i < admissions.n; i++)
         if (enroll_read_admitted_member(n, admissions.items[i], &a))
-            enroll_append_address_hosts(enroll_admitted_peer_address(admissions.items[i]), arena,
-                                        &b);
+            enroll_append_hosts_from_addresses(
+                enroll_get_peer_address_from_admission(admissions.items[i]), arena, &b);
     for (size_t i = 0; t && i < t->n_regions; i++)
         for (size_t j = 0; j < t->regions[i].n_urls; j++)
-            enroll_append_address_hosts(t->regions[i].urls[j], arena, &b);
+            enroll_append_hosts_from_addresses(t->regions[i].urls[j], arena, &b);
     return arena_text(arena, arena_take(arena, &b));
 }
 
@@ -374,7 +374,7 @@ static enum err prepare_ca(struct enroll_call *c, struct new_ca *out)
                              "keys of 2048 bits or more, or P-256, P-384 or P-521, and signatures "
                              "with SHA-256 or stronger",
                              why);
-    if (x509_is_pathlen0_without_root(ca))
+    if (x509_chain_has_pathlen_zero_and_no_root(ca))
         return enroll_refuse(c, ERR_BAD_REQUEST,
                              "this intermediate CA has pathlen:0, so it cannot be rotated without "
                              "its root; append its issuers' certificates, up to the root, to the "
@@ -409,7 +409,8 @@ static enum err check_regions(struct enroll_call *c, const struct enroll_ca *ca,
 {
     const struct regions *regions = c->node->machine.regions;
     const struct region_table *t = regions_current_table(regions);
-    struct region_place place = region_get_key_placement(regions, keys_prefix(KEYS_CLUSTER_CA));
+    struct region_key_placement place =
+        region_get_key_placement(regions, keys_prefix(KEYS_CLUSTER_CA));
     struct span fingerprint = x509_fingerprint(ca->certificate, &c->arena), signer;
     if (place.may == REGION_ELSEWHERE)
         return enroll_refuse(c, ERR_REGION_ELSEWHERE,
@@ -480,7 +481,7 @@ static enum err link_to_former_ca(struct enroll_call *c, const struct enroll_ca 
         why = try_ca(ca, fresh->key, "localhost", &c->arena);
     if (!why)
         return ERR_OK;
-    if (x509_is_pathlen0_without_root(ca->previous))
+    if (x509_chain_has_pathlen_zero_and_no_root(ca->previous))
         return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
                              "the present CA cannot sign another CA, and was given without its "
                              "root. First rotate to the present CA, with its issuers' certificates "

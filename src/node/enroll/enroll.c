@@ -75,8 +75,8 @@ static bool certificate_lacks_address(struct node *n)
     struct span file = enroll_read_tls_file(n, ENROLL_MEMBER_FILE, &n->turn);
     struct buf b;
     buf_open(&b, &n->alloc);
-    enroll_append_address_hosts(span_text(n->params.advertise_peer), &n->turn, &b);
-    enroll_append_address_hosts(span_text(n->params.advertise_client), &n->turn, &b);
+    enroll_append_hosts_from_addresses(span_text(n->params.advertise_peer), &n->turn, &b);
+    enroll_append_hosts_from_addresses(span_text(n->params.advertise_client), &n->turn, &b);
     const char *hosts = arena_take_text(&n->turn, &b);
     bool lacks = file.len && !x509_covers_hosts(file, hosts);
     cipher_wipe((void *)(uintptr_t)file.data, file.len);
@@ -97,7 +97,7 @@ static void on_end(struct node *n)
         reconfigure_cancel_callback(s->change);
     s->change = NULL;
     if (s->regions.task)
-        region_admin_task_cancel(n, s->regions.task);
+        region_admin_task_cancel_without_callback(n, s->regions.task);
     s->regions.task = NULL;
 }
 
@@ -118,9 +118,9 @@ static void on_tick(struct node *n)
      * certificate. The listeners reload their files later in this tick. Do this even if the renewal
      * failed, because a problem that needs an operator, such as missing unseal shares, must not
      * block startup. */
-    if (n->state.enroll->current && !seal_awaits_key_service(n))
+    if (n->state.enroll->current && !seal_is_waiting_for_transit_or_kms(n))
         listen_set_awaits_certificate(n, false);
-    enroll_reset_root_password_if_asked(n);
+    enroll_reset_root_password_if_requested(n);
 }
 
 static void measure(struct node *n, struct gauges *g)

@@ -40,7 +40,7 @@ struct enroll {
     /* State of the region table changes that the leader starts by itself. Only one runs at a
      * time. */
     struct region_changes {
-        struct region_task_run *task;
+        struct region_admin_task_run *task;
         char name[REGION_NAME_MAX + 1]; /* the region that the running change affects */
         bool adds;                      /* true if the running change adds that region */
         size_t attempts;
@@ -131,7 +131,7 @@ enum err enroll_verify_token(struct enroll_call *c, struct enroll_stored_token *
  * Returns false if v is NULL, damaged or expired. */
 bool enroll_read_admitted_member(const struct node *n, const struct kv_version *v,
                                  struct enroll_admission *out);
-struct span enroll_admitted_peer_address(const struct kv_version *admission);
+struct span enroll_get_peer_address_from_admission(const struct kv_version *admission);
 enum err enroll_handle_join(struct enroll_call *c);
 /* Called when a new server at `peer_url` asks to join. The callback type member_admission describes
  * the result. */
@@ -158,7 +158,8 @@ void enroll_reconcile_regions(struct node *n);
 /* ---- renew.c ---- */
 
 /* Appends the hosts of a list of addresses to a list of hosts. Both are separated by commas. */
-void enroll_append_address_hosts(struct span addresses, struct arena *arena, struct buf *out);
+void enroll_append_hosts_from_addresses(struct span addresses, struct arena *arena,
+                                        struct buf *out);
 /* The hosts that this member's certificate must have, separated by commas. */
 const char *enroll_local_cert_hosts(struct node *n, struct arena *arena);
 /* Brings the files in --managed-tls-dir up to date, if a check is due. */
@@ -166,4 +167,4 @@ void enroll_renew_cert_if_due(struct node *n);
 
 /* ---- root.c ---- */
 
-void enroll_reset_root_password_if_asked(struct node *n);
+void enroll_reset_root_password_if_requested(struct node *n);

@@ -14,7 +14,7 @@ bool enroll_read_admitted_member(const struct node *n, const struct kv_version *
            out->cluster == n->header.cluster_id;
 }
 
-struct span enroll_admitted_peer_address(const struct kv_version *admission)
+struct span enroll_get_peer_address_from_admission(const struct kv_version *admission)
 {
     return span_from(kv_key(admission), keys_prefix(KEYS_CLUSTER_JOIN).len);
 }
@@ -173,7 +173,7 @@ static enum err write_seal(struct enroll_call *c)
         jsonw_put_text(&c->w, "seal", seal_encode_join_info(c->node));
         return ERR_OK;
     }
-    enum seal_source source = seal_copy_file_key(c->node, key);
+    enum seal_source source = seal_get_source_and_copy_file_key(c->node, key);
     if (source == SEAL_SOURCE_SHARES)
         return ERR_OK;
     if (source != SEAL_SOURCE_FILE)
@@ -217,7 +217,7 @@ static void write_region(struct enroll_call *c, struct span name)
     struct span config;
     const char *unused;
     jsonw_put_text(&c->w, "region", name);
-    if (seal_export(c->node, &config, &unused) == ERR_OK)
+    if (seal_export_settings(c->node, &config, &unused) == ERR_OK)
         jsonw_put_text(&c->w, "seal_config", config);
 }
 

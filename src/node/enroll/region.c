@@ -26,10 +26,10 @@ enum err enroll_check_new_region(struct enroll_call *c, struct span name, struct
     const struct region_table *t = regions_current_table(regions);
     if (!t)
         return ERR_OK;
-    if (regions_removal_reason(regions))
+    if (regions_local_region_removal_reason(regions))
         return enroll_refuse(c, ERR_JOIN_CONFLICT,
                              "this region was removed; create the token in another region");
-    if (region_find(t, name) >= 0)
+    if (region_find_index_by_name(t, name) >= 0)
         return enroll_refuse(c, ERR_JOIN_CONFLICT,
                              "there is already a region named %.*s; choose another name, or if it "
                              "is gone for good, run confman region remove %.*s --force",
@@ -83,9 +83,9 @@ static void on_change_done(void *context, const struct region_result *result)
 static void start_change(struct node *n, struct region_change change)
 {
     struct region_changes *s = &n->state.enroll->regions;
-    struct region_task task = { .kind = REGION_TASK_CHANGE,
-                                .change = change,
-                                .timeout_ms = CHANGE_TIMEOUT_MS };
+    struct region_admin_task task = { .kind = REGION_TASK_CHANGE,
+                                      .change = change,
+                                      .timeout_ms = CHANGE_TIMEOUT_MS };
     CHECK(!s->task);
     snprintf(s->name, sizeof(s->name), "%.*s", SPAN_ARG(change.name));
     s->adds = change.kind == REGION_CHANGE_ADD;
@@ -104,10 +104,10 @@ bool enroll_is_region_add_pending(const struct node *n, struct span peer)
 {
     const struct region_table *t = regions_current_table(n->machine.regions);
     const struct region_table *next = regions_proposed_table(n->machine.regions);
-    if (!t || !next || !regions_pending_ack_mask(n->machine.regions))
+    if (!t || !next || !regions_get_mask_of_missing_table_acks(n->machine.regions))
         return false;
     for (const struct region_info *x = next->regions; x < next->regions + next->n_regions; x++)
-        if (lists_address(x, peer) && region_find(t, x->name) < 0)
+        if (lists_address(x, peer) && region_find_index_by_name(t, x->name) < 0)
             return true;
     return false;
 }
@@ -130,7 +130,7 @@ static void end_admission(struct node *n, const struct kv_version *v, bool added
     slog(added ? SLOG_INFO : SLOG_ERROR,
          added ? "added a region that joined with a token"
                : "a region that joined with a token is not added, because its name is taken",
-         "peer=%s", slog_quote(arena_text(&n->turn, enroll_admitted_peer_address(v))));
+         "peer=%s", slog_quote(arena_text(&n->turn, enroll_get_peer_address_from_admission(v))));
 }
 
 static void advance_admission(struct node *n, const struct kv_version *v,
@@ -139,8 +139,8 @@ static void advance_admission(struct node *n, const struct kv_version *v,
     const struct region_table *t = regions_current_table(n->machine.regions);
     const struct region_table *next = regions_proposed_table(n->machine.regions);
     const struct region_changes *s = &n->state.enroll->regions;
-    struct span peer = enroll_admitted_peer_address(v);
-    int at = t ? region_find(t, a->region) : -1;
+    struct span peer = enroll_get_peer_address_from_admission(v);
+    int at = t ? region_find_index_by_name(t, a->region) : -1;
     if (at >= 0) {
         end_admission(n, v, lists_address(&t->regions[at], peer));
         return;
@@ -148,7 +148,8 @@ static void advance_admission(struct node *n, const struct kv_version *v,
     bool answers = region_ping_address(n, peer);
     if (s->task || loop_now_ms(n->loop) < s->retry_ms)
         return;
-    if (next && region_find(next, a->region) >= 0 && regions_pending_ack_mask(n->machine.regions))
+    if (next && region_find_index_by_name(next, a->region) >= 0 &&
+        regions_get_mask_of_missing_table_acks(n->machine.regions))
         start_change(n, (struct region_change){ REGION_CHANGE_WITHDRAW, .name = a->region });
     else if (answers && !t)
         start_change(n, (struct region_change){ REGION_CHANGE_FOUND, .name = a->founder });
@@ -165,11 +166,11 @@ static void abandon_admission(struct node *n, const struct kv_version *v,
 {
     const struct region_table *t = regions_current_table(n->machine.regions);
     const struct region_changes *s = &n->state.enroll->regions;
-    struct span peer = enroll_admitted_peer_address(v);
-    int at = t ? region_find(t, a->region) : -1;
+    struct span peer = enroll_get_peer_address_from_admission(v);
+    int at = t ? region_find_index_by_name(t, a->region) : -1;
     if (s->task) {
         if (s->adds && span_is(a->region, s->name))
-            region_admin_task_stop(n, s->task);
+            region_admin_task_request_stop(n, s->task);
     } else if (enroll_is_region_add_pending(n, peer)) {
         if (loop_now_ms(n->loop) >= s->retry_ms)
             start_change(n, (struct region_change){ REGION_CHANGE_WITHDRAW, .name = a->region });
@@ -221,7 +222,7 @@ static void update_addresses(struct node *n, const struct region_table *t)
     struct span urls[REGION_URLS_MAX];
     struct region_change c = { REGION_CHANGE_URLS, .name = regions_local_name(n->machine.regions),
                                .urls = urls };
-    int at = region_find(t, c.name);
+    int at = region_find_index_by_name(t, c.name);
     size_t listed = 0;
     for (; at >= 0 && c.n_urls < cluster->n && c.n_urls < REGION_URLS_MAX; c.n_urls++) {
         urls[c.n_urls] = cluster->members[c.n_urls].info.peer_url;

@@ -45,7 +45,7 @@ static bool replace_file(struct renewal *r, const char *name, struct span text)
     return good || fail(r, file_why());
 }
 
-void enroll_append_address_hosts(struct span addresses, struct arena *arena, struct buf *out)
+void enroll_append_hosts_from_addresses(struct span addresses, struct arena *arena, struct buf *out)
 {
     char *rest = arena_text(arena, addresses);
     struct tcp_address a;
@@ -60,8 +60,8 @@ const char *enroll_local_cert_hosts(struct node *n, struct arena *arena)
     const struct params *p = &n->params;
     struct buf b;
     buf_open(&b, arena->alloc);
-    enroll_append_address_hosts(span_text(replica_peer_url(n)), arena, &b);
-    enroll_append_address_hosts(span_text(replica_client_url(n)), arena, &b);
+    enroll_append_hosts_from_addresses(span_text(replica_peer_url(n)), arena, &b);
+    enroll_append_hosts_from_addresses(span_text(replica_client_url(n)), arena, &b);
     if (p->managed_tls_hosts[0])
         buf_format(&b, "%s%s", b.len ? "," : "", p->managed_tls_hosts);
     return arena_take_text(arena, &b);
@@ -244,7 +244,7 @@ static const char *needed_hosts(struct renewal *r, struct span file)
     if (!self || span_is(self->info.peer_url, replica_peer_url(r->node)))
         return own;
     buf_open(&b, r->arena.alloc);
-    enroll_append_address_hosts(self->info.peer_url, &r->arena, &b);
+    enroll_append_hosts_from_addresses(self->info.peer_url, &r->arena, &b);
     const char *registered = arena_take_text(&r->arena, &b);
     if (!registered[0] || !x509_covers_hosts(file, registered))
         return own;
@@ -318,11 +318,11 @@ void enroll_renew_cert_if_due(struct node *n)
     const struct kv_version *v = kv_get(n->machine.kv, keys_prefix(KEYS_CLUSTER_CA), 0);
     int64_t now = loop_now_ms(n->loop), pause = n->params.managed_tls_ttl_s * 1000 / CHECKS_PER_TTL;
     update_currency(n);
-    if (cluster_awaits_region(n) && regions_is_joining(n->machine.regions, 1))
+    if (cluster_awaits_region(n) && regions_local_region_is_joining_group(n->machine.regions, 1))
         /* Do not renew while this region is still joining. The CA's record may be replicated before
          * the encryption keys that are needed to decrypt its private key. */
         return;
-    if (!v && regions_removal_reason(n->machine.regions)) {
+    if (!v && regions_local_region_removal_reason(n->machine.regions)) {
         r.why = "this region was removed, so it no longer has the cluster CA";
         record_outcome(&r);
     }

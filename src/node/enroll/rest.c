@@ -76,7 +76,7 @@ static void run(struct call_request *request)
     if (c->args->verb == ENROLL_GET_TRUST)
         adopt_new_ca(c->node);
     enum err e = verbs[c->args->verb].run(c);
-    if (e == ERR_CLUSTER_CA_NONE && regions_removal_reason(c->node->machine.regions))
+    if (e == ERR_CLUSTER_CA_NONE && regions_local_region_removal_reason(c->node->machine.regions))
         c->detail = "this region was removed, so it no longer has the cluster CA; run the command "
                     "in another region, or confman region rejoin here";
     if (!c->waits && !request->call->ended)

@@ -47,7 +47,7 @@ static void on_reply(struct waiter *w, const struct reply *reply)
              slog_quote(n->params.managed_tls_dir));
 }
 
-void enroll_reset_root_password_if_asked(struct node *n)
+void enroll_reset_root_password_if_requested(struct node *n)
 {
     static const struct waiter_ops ops = { .replied = on_reply };
     struct password_reset *reset = &n->state.enroll->reset;

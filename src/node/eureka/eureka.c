@@ -35,19 +35,20 @@ static bool may_read(void *context, struct span ns, struct span service)
     return registry_authorize_read(&q->request, ns, service);
 }
 
-bool eureka_author_may_register(struct node *n, const struct catalog_instance *i,
-                                struct span service)
+bool eureka_instance_author_may_register_service(struct node *n, const struct catalog_instance *i,
+                                                 struct span service)
 {
     struct span author = kv_author(n->machine.kv, i->record);
     struct span key = catalog_build_key(CATALOG_SERVICES, SPAN(CATALOG_NS), service, i->agent->text,
                                         catalog_instance_id(i), &n->turn);
-    return author.len &&
-           authorize_user_for_resource(n, author, call_key_resource(CALL_PUT, key)) == ERR_OK;
+    return author.len && authorize_user_for_resource(
+                             n, author, call_acl_resource_for_key(CALL_PUT, key)) == ERR_OK;
 }
 
 static bool may_join(void *context, const struct catalog_instance *i, struct span service)
 {
-    return eureka_author_may_register(((struct eureka_query *)context)->owner->node, i, service);
+    return eureka_instance_author_may_register_service(
+        ((struct eureka_query *)context)->owner->node, i, service);
 }
 
 static bool charge(void *context, size_t bytes)
@@ -78,7 +79,7 @@ static void read_instance(struct eureka_query *q, const struct catalog *c)
     struct eureka_view view = view_of(q, c);
     struct buf body;
     buf_open(&body, &q->owner->node->alloc);
-    if (eureka_write_read_response(&q->call, &view, &q->owner->arena, &body))
+    if (eureka_build_read_response(&q->call, &view, &q->owner->arena, &body))
         respond(q, buf_all(&body), false);
     else
         eureka_respond_not_found(q);
@@ -109,7 +110,7 @@ static bool write_list(struct eureka_query *q, const struct eureka_view *view, s
 {
     struct node *n = q->owner->node;
     int64_t began_us = loop_clock_us();
-    bool found = eureka_write_read_response(&q->call, view, &q->owner->arena, body);
+    bool found = eureka_build_read_response(&q->call, view, &q->owner->arena, body);
     int64_t took_ms = (loop_clock_us() - began_us) / 1000;
     if (body->len > EUREKA_LONG_BYTES && q->call.op != EUREKA_APP)
         n->state.eureka->until_ms = loop_now_ms(n->loop) + took_ms * EUREKA_FREEZE_FACTOR;
@@ -119,7 +120,7 @@ static bool write_list(struct eureka_query *q, const struct eureka_view *view, s
 static void read_list(struct eureka_query *q, const struct catalog *c)
 {
     struct node *n = q->owner->node;
-    struct shares *all = &n->state.eureka->shares;
+    struct response_cache *all = &n->state.eureka->shares;
     struct eureka_view view = view_of(q, c);
     bool app = q->call.op == EUREKA_APP, delta = q->call.op == EUREKA_DELTA, old, found = true;
     uint64_t state[2] = { (uint64_t)(app ? catalog_service_revision(c, SPAN(CATALOG_NS),
@@ -127,21 +128,22 @@ static void read_list(struct eureka_query *q, const struct catalog *c)
                                          : (int64_t)list_revision(n, c)),
                           delta ? (uint64_t)view.since : 0 };
     struct buf question;
-    state[1] ^= catalog_provisional_blocking_index(c, SPAN(CATALOG_NS), SPAN_NONE) << 16;
+    state[1] ^= catalog_uncommitted_blocking_query_index(c, SPAN(CATALOG_NS), SPAN_NONE) << 16;
     buf_open(&question, &n->alloc);
     write_cache_key(q, &question);
-    struct share *s = response_cache_acquire(all, &n->alloc, buf_all(&question), state, &old);
+    struct response_cache_entry *s =
+        response_cache_acquire_entry(all, &n->alloc, buf_all(&question), state, &old);
     buf_close(&question);
     if (old)
         found = write_list(q, &view, &s->body);
     if (q->refused != ERR_OK) {
-        response_cache_abandon(all, s);
+        response_cache_abandon_entry(all, s);
         eureka_refuse(q, q->refused, NULL);
         return;
     }
     if (!found)
         buf_reset(&s->body); /* an empty cached body means "not found" */
-    bool zipped = response_cache_commit(all, s, q->zips);
+    bool zipped = response_cache_commit_entry(all, s, q->zips);
     if (s->body.len)
         respond(q, buf_all(zipped ? &s->zipped : &s->body), zipped);
     else
@@ -185,7 +187,7 @@ static void decode(struct call *call)
         return;
     }
     bool writes = c->op >= EUREKA_REGISTER;
-    q->agent = registry_caller_host(call, &call->http);
+    q->agent = registry_get_caller_host_ip(call, &call->http);
     if (writes)
         q->resource =
             registry_instance_acl_resource(SPAN(CATALOG_NS), c->app, q->agent, c->id, &call->arena);
@@ -196,8 +198,9 @@ static void decode(struct call *call)
         .context = q,
         .resources = &q->resource,
         .n_resources = 1,
-        .consistency =
-            writes && c->op != EUREKA_RENEW ? registry_write_consistency(call->node) : CALL_LOCAL,
+        .consistency = writes && c->op != EUREKA_RENEW
+                           ? registry_consistency_level_for_writes(call->node)
+                           : CALL_LOCAL,
         .writes = writes,
         .unmetered = writes,
     };

@@ -21,7 +21,7 @@ enum {
 };
 
 struct eureka_api {
-    struct shares shares;
+    struct response_cache shares;
     /* Encoding thousands of instances is slow and delays Raft. So a large list of all services is
      * cached as of `revision`, and served unchanged until `until_ms`. */
     int64_t revision, until_ms;
@@ -63,8 +63,8 @@ void eureka_refuse(struct eureka_query *q, enum err e, const char *detail);
 void eureka_respond_not_found(struct eureka_query *q);
 /* True if the user who wrote the instance's record may register `service`. The name must be escaped
  * as in store keys. */
-bool eureka_author_may_register(struct node *n, const struct catalog_instance *i,
-                                struct span service);
+bool eureka_instance_author_may_register_service(struct node *n, const struct catalog_instance *i,
+                                                 struct span service);
 
 /* ---- write.c ---- */
 

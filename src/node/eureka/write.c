@@ -35,7 +35,7 @@ static bool may_register(struct eureka_query *q, struct span escaped_service)
 {
     struct span key = catalog_build_key(CATALOG_SERVICES, SPAN(CATALOG_NS), escaped_service,
                                         q->agent, q->call.id, &q->owner->node->turn);
-    return call_is_item_allowed(&q->request, call_key_resource(CALL_PUT, key));
+    return call_is_item_allowed(&q->request, call_acl_resource_for_key(CALL_PUT, key));
 }
 
 static void explain_foreign_vip(struct eureka_query *q, struct span vip)
@@ -74,7 +74,7 @@ static bool lost_claim(struct eureka_query *q)
     for (struct span rest = q->claimed, vip; c && eureka_next_vip(&rest, &vip);) {
         const struct catalog_service *s = catalog_find_service(c, SPAN(CATALOG_NS), q->call.app);
         int64_t own = claim_revision(s, vip, &n->alloc);
-        struct catalog_walk walk;
+        struct catalog_iterator walk;
         catalog_iterate_services(c, SPAN(CATALOG_NS), &walk);
         while ((s = catalog_next_service(&walk)) != NULL)
             if (claim_revision(s, vip, &n->alloc) < own && !may_register(q, s->key)) {
@@ -116,7 +116,7 @@ static void on_registered(struct call *call, enum err e)
 }
 
 /* Registers q->record. With `anew`, it replaces the old record entirely
- * (catalog_register_overwrite). */
+ * (catalog_build_overwrite_instance_txn). */
 static void rewrite(struct eureka_query *q, struct span agent, bool anew, registry_revise *revise)
 {
     struct catalog_write ask = { .op = CATALOG_REGISTER,
@@ -149,7 +149,7 @@ static bool owns_vip(struct node *n, const struct catalog_service *s, struct spa
         const struct catalog_instance *i = s->instances.items[k];
         if (!i->record || span_equal(kv_author(n->machine.kv, i->record), refused))
             continue;
-        if (eureka_author_may_register(n, i, escaped))
+        if (eureka_instance_author_may_register_service(n, i, escaped))
             owns = eureka_instance_has_vip(i, vip, scratch);
         else
             refused = kv_author(n->machine.kv, i->record);
@@ -163,7 +163,7 @@ static bool has_foreign_owner(struct eureka_query *q, struct span vip)
     struct node *n = q->owner->node;
     struct span escaped = catalog_escape_name(vip, &n->turn);
     const struct catalog_service *s;
-    struct catalog_walk walk;
+    struct catalog_iterator walk;
     struct arena scratch;
     bool found = false;
     arena_open(&scratch, &n->alloc);
@@ -192,7 +192,7 @@ static bool is_foreign_vip(struct eureka_query *q, struct span vip)
     s = catalog_find_service(c, SPAN(CATALOG_NS), q->call.app);
     if (s && eureka_service_has_vip(s, vip, &n->alloc))
         return has_foreign_owner(q, vip);
-    struct catalog_walk walk;
+    struct catalog_iterator walk;
     catalog_iterate_services(c, SPAN(CATALOG_NS), &walk);
     while ((s = catalog_next_service(&walk)) != NULL)
         if (eureka_service_has_vip(s, vip, &n->alloc) && !may_register(q, s->key))
@@ -235,7 +235,7 @@ static enum err build_registration(struct call *call, const struct catalog_insta
         q->moved = arena_copy(&call->arena, previous->agent->text);
     if (previous) {
         eureka_info_from_instance(previous, &call->arena, &before);
-        if (catalog_in_maintenance(previous, &call->arena, &reason) ||
+        if (catalog_instance_is_in_maintenance(previous, &call->arena, &reason) ||
             before.overridden != EUREKA_UNKNOWN)
             info.overridden = before.overridden;
     }
@@ -273,8 +273,8 @@ static void renew(struct eureka_query *q, const struct catalog_instance *i)
     enum eureka_status status;
     if (eureka_get_effective_status(i, &q->owner->arena, &status) && status == EUREKA_UNKNOWN)
         eureka_refuse(q, ERR_INSTANCE_NOT_FOUND, "its status is UNKNOWN: register it again");
-    else if (!eureka_record_is_current(&q->record, q->call.dirty_ms, &q->owner->arena,
-                                       &ask.check_id))
+    else if (!eureka_stored_registration_is_up_to_date(&q->record, q->call.dirty_ms,
+                                                       &q->owner->arena, &ask.check_id))
         eureka_refuse(q, ERR_INSTANCE_NOT_FOUND, "the client has changed it: register it again");
     else if (ask.check_id.len)
         registry_write(q->owner, &ask, finish);

@@ -5,32 +5,32 @@
 #include "node/explain/explain_int.h"
 #include "node/registry/registry.h"
 
-static struct request *add_request(struct explanation *x, struct request r)
+static struct request *add_request(struct can_i_evaluation *x, struct request r)
 {
     CHECK(x->action.n_requests < EXPLAIN_REQUESTS_MAX);
     x->action.requests[x->action.n_requests] = r;
     return &x->action.requests[x->action.n_requests++];
 }
 
-static struct request *add_resource(struct explanation *x, struct call_resource resource)
+static struct request *add_resource(struct can_i_evaluation *x, struct call_resource resource)
 {
-    return add_request(x, call_resource_to_request(resource));
+    return add_request(x, call_acl_resource_to_kv_request(resource));
 }
 
-static void add_update(struct explanation *x, struct span key)
+static void add_update(struct can_i_evaluation *x, struct span key)
 {
-    add_resource(x, call_key_resource(CALL_READ, key));
-    add_resource(x, call_key_resource(CALL_PUT, key));
+    add_resource(x, call_acl_resource_for_key(CALL_READ, key));
+    add_resource(x, call_acl_resource_for_key(CALL_PUT, key));
 }
 
 /* "write" stands for both put and delete. */
-static bool includes(const struct explanation *x, const char *verb)
+static bool includes(const struct can_i_evaluation *x, const char *verb)
 {
     return span_is(x->query->verb, verb) ||
            (span_is(x->query->verb, "write") && strcmp(verb, "read") != 0);
 }
 
-static enum err plan_rest(struct explanation *x, const char *verb, struct request *out,
+static enum err plan_rest(struct can_i_evaluation *x, const char *verb, struct request *out,
                           const char **detail)
 {
     struct rest_call *c = ARENA_NEW(x->arena, struct rest_call);
@@ -43,7 +43,7 @@ static enum err plan_rest(struct explanation *x, const char *verb, struct reques
     return e;
 }
 
-static enum err add_rest(struct explanation *x, const char *verb, const char **detail)
+static enum err add_rest(struct can_i_evaluation *x, const char *verb, const char **detail)
 {
     return plan_rest(x, verb, add_request(x, (struct request){ 0 }), detail);
 }
@@ -54,9 +54,10 @@ static enum err add_rest(struct explanation *x, const char *verb, const char **d
  *
  * Naming the ancestor reveals that the key exists. So the scope is set only if the caller of can-i
  * may read the key in the queried environment. */
-static void add_read(struct explanation *x, struct request read)
+static void add_read(struct can_i_evaluation *x, struct request read)
 {
-    struct request own = call_resource_to_request(call_key_resource(CALL_READ, x->action.key));
+    struct request own =
+        call_acl_resource_to_kv_request(call_acl_resource_for_key(CALL_READ, x->action.key));
     struct span name;
     CHECK(read.type == REQUEST_RANGE);
     add_request(x, read);
@@ -68,7 +69,7 @@ static void add_read(struct explanation *x, struct request read)
         x->action.scope = x->query->scope;
 }
 
-static enum err build_config(struct explanation *x, const char **detail)
+static enum err build_config(struct can_i_evaluation *x, const char **detail)
 {
     const struct can_i_query *q = x->query;
     struct explain_action *a = &x->action;
@@ -91,13 +92,13 @@ static enum err build_config(struct explanation *x, const char **detail)
     if (includes(x, "read"))
         add_read(x, read);
     if (span_is(q->verb, "override"))
-        add_resource(x, call_key_resource(CALL_PUT, a->key))->plain = true;
+        add_resource(x, call_acl_resource_for_key(CALL_PUT, a->key))->plain = true;
     if (includes(x, "put"))
         e = add_rest(x, "put", detail);
     return e == ERR_OK && includes(x, "delete") ? add_rest(x, "delete", detail) : e;
 }
 
-static void build_secret(struct explanation *x)
+static void build_secret(struct can_i_evaluation *x)
 {
     const struct can_i_query *q = x->query;
     struct secret_ask ask = { .verb = span_is(q->verb, "admin") ? SECRET_ROTATE : SECRET_GET,
@@ -106,14 +107,14 @@ static void build_secret(struct explanation *x)
     struct request *read = add_request(x, (struct request){ 0 });
     rest_build_secret_request(&ask, x->arena, read);
     if (!span_is(q->verb, "reveal"))
-        add_resource(x, call_key_resource(CALL_PUT, read->range.key));
+        add_resource(x, call_acl_resource_for_key(CALL_PUT, read->range.key));
 }
 
 /* Lists the permissions needed to read or change a service. A change is checked as a write to a
  * dummy instance whose host and ID are "-". It needs both read and write permission on the
  * instance's three keys (record, health, maintenance), because a real write compares each key
  * first. */
-static void build_service(struct explanation *x)
+static void build_service(struct can_i_evaluation *x)
 {
     const struct can_i_query *q = x->query;
     if (includes(x, "read")) {
@@ -128,17 +129,17 @@ static void build_service(struct explanation *x)
     add_update(x, ARENA_JOIN(x->arena, keys_prefix(KEYS_MAINTENANCE), instance));
 }
 
-static void build_key(struct explanation *x, struct span key, bool raw)
+static void build_key(struct can_i_evaluation *x, struct span key, bool raw)
 {
     if (includes(x, "read"))
-        add_resource(x, call_key_resource(CALL_READ, key))->plain = raw;
+        add_resource(x, call_acl_resource_for_key(CALL_READ, key))->plain = raw;
     if (includes(x, "put"))
-        add_resource(x, call_key_resource(CALL_PUT, key))->plain = raw;
+        add_resource(x, call_acl_resource_for_key(CALL_PUT, key))->plain = raw;
     if (includes(x, "delete"))
-        add_resource(x, call_key_resource(CALL_DELETE, key))->plain = raw;
+        add_resource(x, call_acl_resource_for_key(CALL_DELETE, key))->plain = raw;
 }
 
-enum err can_i_build_action(struct explanation *x, const char **detail)
+enum err can_i_build_action(struct can_i_evaluation *x, const char **detail)
 {
     const struct can_i_query *q = x->query;
     CHECK(q->kind != CAN_I_VAULT);

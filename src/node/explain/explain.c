@@ -6,7 +6,7 @@
 #include "node/identity/identity.h"
 #include "node/vault/vault.h"
 
-static void explain_account(struct explanation *x)
+static void explain_account(struct can_i_evaluation *x)
 {
     struct span *name = ARENA_NEW(x->arena, struct span);
     if (!account_user_is_disabled(x->node, x->query->user))
@@ -23,7 +23,7 @@ static void explain_account(struct explanation *x)
     };
 }
 
-static enum err explain_action(struct explanation *x, const char **detail)
+static enum err explain_action(struct can_i_evaluation *x, const char **detail)
 {
     const struct can_i_query *q = x->query;
     enum err e = can_i_build_action(x, detail);
@@ -47,7 +47,7 @@ static enum err explain_action(struct explanation *x, const char **detail)
 }
 
 /* Below --consul-config-prefix, a Consul key is a read-only view of a config. */
-static enum err explain_consul_config(struct explanation *x, struct span environment,
+static enum err explain_consul_config(struct can_i_evaluation *x, struct span environment,
                                       struct span key, const char **detail)
 {
     struct can_i_query *config = ARENA_NEW(x->arena, struct can_i_query);
@@ -71,7 +71,7 @@ static enum err explain_consul_config(struct explanation *x, struct span environ
     return explain_action(x, detail);
 }
 
-static enum err explain(struct explanation *x, const char **detail)
+static enum err explain(struct can_i_evaluation *x, const char **detail)
 {
     const struct can_i_query *q = x->query;
     const struct auth *auth = x->node->machine.auth;
@@ -100,14 +100,15 @@ static void run(struct call_request *request)
     /* Refresh what call->rest knows about the node, because the cluster version may have risen
      * while the call waited for the read index. */
     call_prepare_rest(call);
-    struct explanation x = {
+    struct can_i_evaluation x = {
         .node = call->node, .arena = &call->arena, .query = &q, .caller = call->rest->world
     };
     if (!q.user.len)
         q.user = request->user;
-    enum err e = span_equal(q.user, request->user)
-                     ? ERR_OK
-                     : call_authorize_item(request, call_key_resource(CALL_ADMIN, SPAN_NONE));
+    enum err e =
+        span_equal(q.user, request->user)
+            ? ERR_OK
+            : call_authorize_item(request, call_acl_resource_for_key(CALL_ADMIN, SPAN_NONE));
     if (e == ERR_OK)
         e = explain(&x, &detail);
     if (e != ERR_OK) {
@@ -119,7 +120,7 @@ static void run(struct call_request *request)
     call_answer_http(call, &answer);
 }
 
-void explain_handle_rest(struct call *call)
+void can_i_handle_rest(struct call *call)
 {
     static const struct call_ops ops = { .run = run };
     static const struct call_resource any_user = { .verb = CALL_USER };

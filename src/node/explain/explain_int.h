@@ -21,7 +21,7 @@ struct explain_action {
     struct span scope;
 };
 
-struct explanation {
+struct can_i_evaluation {
     struct node *node;
     struct arena *arena;
     const struct can_i_query *query;
@@ -31,9 +31,9 @@ struct explanation {
 };
 
 /* action.c: fills in x->action. Fails with the error of the real request if a name is invalid. */
-enum err can_i_build_action(struct explanation *x, const char **detail) MUST_CHECK;
+enum err can_i_build_action(struct can_i_evaluation *x, const char **detail) MUST_CHECK;
 /* roles.c: sets x->result from the user's roles. Authentication must be enabled. */
-void can_i_evaluate_roles(struct explanation *x);
+void can_i_evaluate_roles(struct can_i_evaluation *x);
 /* guards.c: for an action that the roles allow, updates x->result if a guard refuses the action or
  * the user would override a guard. */
-void can_i_evaluate_guards(struct explanation *x);
+void can_i_evaluate_guards(struct can_i_evaluation *x);

@@ -18,7 +18,7 @@ static const char *remedy_for(enum err e)
 }
 
 /* `name` is NULL if the caller is not allowed to see the guard's name. */
-static void refuse(struct explanation *x, enum err e, const struct span *name, const char *why)
+static void refuse(struct can_i_evaluation *x, enum err e, const struct span *name, const char *why)
 {
     struct can_i_result *r = &x->result;
     struct span *names = ARENA_NEW(x->arena, struct span);
@@ -34,7 +34,7 @@ static void refuse(struct explanation *x, enum err e, const struct span *name, c
     };
 }
 
-static void add_note(struct explanation *x, const char *note)
+static void add_note(struct can_i_evaluation *x, const char *note)
 {
     x->result.reason = arena_format(x->arena, "%s%s", x->result.reason, note);
 }
@@ -44,7 +44,7 @@ static bool puts_below(const struct request *r, enum keys_name prefix)
     return r->type == REQUEST_PUT && span_starts(r->put.key, keys_prefix(prefix));
 }
 
-static void check_raw(struct explanation *x, struct request r, struct arena *scratch)
+static void check_raw(struct can_i_evaluation *x, struct request r, struct arena *scratch)
 {
     const struct kv *kv = x->node->machine.kv;
     struct span name;
@@ -66,22 +66,22 @@ static void check_raw(struct explanation *x, struct request r, struct arena *scr
         return;
     }
     struct span key = x->query->kind == CAN_I_KEY ? x->query->resource : x->action.key;
-    bool named = guard_find_raw_write_blocker(x->caller, kv, key, scratch, &name);
+    bool named = guard_find_one_forbidding_raw_kv_write(x->caller, kv, key, scratch, &name);
     refuse(x, ERR_GUARD_RAW, named ? &name : NULL, "it has refuse_raw");
     if (!user.permits)
         x->result.remedy =
             "change the guard: nobody can override it while authentication is disabled";
 }
 
-static void check_change(struct explanation *x, struct kv_op op, int64_t approvals)
+static void check_change(struct can_i_evaluation *x, struct kv_op op, int64_t approvals)
 {
     struct config_write_options options = { .approvals = approvals };
-    struct config_faults faults = { 0 };
+    struct config_errors faults = { 0 };
     enum err e =
         config_check_guards(x->caller, &options, x->node->machine.kv, op, x->arena, &faults);
     if (e == ERR_OK)
         return;
-    const struct config_fault *f = &faults.items[0];
+    const struct config_error *f = &faults.items[0];
     const char *why = arena_text(x->arena, f->message);
     if (e == ERR_GUARD_APPROVALS || e == ERR_GUARD_ROLLOUT)
         why = arena_format(x->arena, "changes to what environment %.*s reads need %s",
@@ -90,13 +90,13 @@ static void check_change(struct explanation *x, struct kv_op op, int64_t approva
     refuse(x, e, f->by ? &f->name : NULL, why);
 }
 
-static void check_approval(struct explanation *x)
+static void check_approval(struct can_i_evaluation *x)
 {
     if (!auth_enabled(x->node->machine.auth))
         return;
     struct config_callbacks user = *config_make_user_callbacks(x->node, x->query->user, x->arena);
     const struct kv *kv = x->node->machine.kv;
-    bool drafts = draft_would_approval_count(&user, kv, x->action.key, x->arena);
+    bool drafts = draft_caller_is_valid_approver_for_key(&user, kv, x->action.key, x->arena);
     enum wave_approval waves = rollout_get_approval_permission(&user, kv, x->action.key, x->arena);
     if (drafts && waves == WAVES_REFUSED)
         add_note(x, ", for drafts, but not for the waves of the rollout that a guard requires");
@@ -111,9 +111,9 @@ static void check_approval(struct explanation *x)
                        "change lists them";
 }
 
-static void check_schema(struct explanation *x, struct span key)
+static void check_schema(struct can_i_evaluation *x, struct span key)
 {
-    struct config_fault f;
+    struct config_error f;
     if (!auth_enabled(x->node->machine.auth) ||
         !guard_forbids_schema_change(config_make_user_callbacks(x->node, x->query->user, x->arena),
                                      x->node->machine.kv, key, x->arena, &f))
@@ -122,7 +122,7 @@ static void check_schema(struct explanation *x, struct span key)
     x->result.remedy = "as root, grant admin in that environment";
 }
 
-void can_i_evaluate_guards(struct explanation *x)
+void can_i_evaluate_guards(struct can_i_evaluation *x)
 {
     const struct explain_action *a = &x->action;
     struct arena scratch;

@@ -9,10 +9,10 @@ struct subject {
 static enum err permits(void *context, struct request *r)
 {
     const struct subject *s = context;
-    return authorize_user_against_machine(s->machine, s->user, r);
+    return authorize_user_against_state_machine(s->machine, s->user, r);
 }
 
-static bool is_allowed(const struct explanation *x, const struct machine *m)
+static bool is_allowed(const struct can_i_evaluation *x, const struct machine *m)
 {
     const struct explain_action *a = &x->action;
     struct subject subject = { m, x->query->user };
@@ -36,7 +36,7 @@ static bool is_allowed(const struct explanation *x, const struct machine *m)
 }
 
 /* Authorizes the action against a temporary user table in which the user has only this role. */
-static bool role_suffices(const struct explanation *x, struct span role)
+static bool role_suffices(const struct can_i_evaluation *x, struct span role)
 {
     struct machine alone = x->node->machine;
     struct span user = x->query->user;
@@ -55,7 +55,7 @@ static bool role_suffices(const struct explanation *x, struct span role)
     return suffices;
 }
 
-static const char *grant_command(const struct explanation *x)
+static const char *grant_command(const struct can_i_evaluation *x)
 {
     const struct can_i_query *q = x->query;
     const char *right = span_is(q->verb, "read") ? "read" : "readwrite";
@@ -80,7 +80,7 @@ static const char *grant_command(const struct explanation *x)
                         span_is(q->verb, "override") ? ",put" : "");
 }
 
-static void explain_denial(struct explanation *x, const struct auth_names *roles)
+static void explain_denial(struct can_i_evaluation *x, const struct auth_names *roles)
 {
     const struct can_i_query *q = x->query;
     struct can_i_result *r = &x->result;
@@ -99,7 +99,7 @@ static void explain_denial(struct explanation *x, const struct auth_names *roles
                                  grant_command(x));
 }
 
-void can_i_evaluate_roles(struct explanation *x)
+void can_i_evaluate_roles(struct can_i_evaluation *x)
 {
     const struct auth *auth = x->node->machine.auth;
     struct can_i_result *r = &x->result;

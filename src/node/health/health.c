@@ -2,14 +2,15 @@
 #include "node/health/health_int.h"
 #include "base/check.h"
 
-struct catalog_scope health_make_catalog_scope(struct node *n, const struct catalog_agent *a)
+struct catalog_write_context health_make_catalog_write_context(struct node *n,
+                                                               const struct catalog_agent *a)
 {
-    return (struct catalog_scope){ .catalog = n->state.health->catalog,
-                                   .kv = n->machine.kv,
-                                   .ns = catalog_agent_namespace(a),
-                                   .agent = a->text,
-                                   .now_ms = loop_wall_ms(n->loop),
-                                   .arena = &n->turn };
+    return (struct catalog_write_context){ .catalog = n->state.health->catalog,
+                                           .kv = n->machine.kv,
+                                           .ns = catalog_agent_namespace(a),
+                                           .agent = a->text,
+                                           .now_ms = loop_wall_ms(n->loop),
+                                           .arena = &n->turn };
 }
 
 void health_wake_event_loop(void *context)
@@ -27,7 +28,7 @@ static bool may_keep_house(const struct node *n)
 static void tick(struct node *n)
 {
     heartbeat_request_ages_from_members(n);
-    registry_resync_blocking_indexes(n);
+    registry_resync_blocking_query_indexes(n);
     if (may_keep_house(n))
         registry_run_housekeeping(n);
 }
@@ -36,7 +37,7 @@ static bool turn(struct node *n)
 {
     if (!registry_catalog(n))
         return false;
-    bool more = heartbeat_expire_overdue(n);
+    bool more = heartbeat_expire_overdue_ttl_checks(n);
     more = probers_run_due_checks(n) || more;
     if (may_keep_house(n))
         registry_write_service_list_hashes(n);

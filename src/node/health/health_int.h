@@ -46,12 +46,13 @@ struct heartbeats {
 void heartbeat_open(struct node *n);
 void heartbeat_close(struct node *n);
 void heartbeat_reset_history(struct node *n); /* called when the catalog is rebuilt */
-bool heartbeat_expire_overdue(struct node *n);
+bool heartbeat_expire_overdue_ttl_checks(struct node *n);
 void heartbeat_request_ages_from_members(struct node *n);
 bool heartbeat_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 /* Handles the result of probing the port of an instance whose TTL has expired. t is NULL if
  * the check no longer exists. */
-void heartbeat_on_port_probe(struct node *n, struct catalog_ttl *t, enum catalog_status status);
+void heartbeat_on_port_probe_result(struct node *n, struct catalog_check_timer *t,
+                                    enum catalog_status status);
 
 /* ---- probe.c: running one health check on this member ---- */
 
@@ -89,7 +90,7 @@ void probers_open(struct node *n);
 void probers_close(struct node *n);
 bool probers_run_due_checks(struct node *n);
 bool probers_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
-void probers_on_result(struct node *n, struct catalog_report *f);
+void probers_on_result(struct node *n, struct catalog_probe_report *f);
 
 /* ---- the subsystem's state ---- */
 
@@ -100,7 +101,7 @@ struct health_checks {
     struct map probes_by_check; /* the newest running probe of each check */
     struct probe *probes;       /* list of running probes */
     size_t n_probes;
-    struct catalog_guard *guard;
+    struct catalog_mass_failure_guard *guard;
     /* Indexed by [any_protocol][skip_verify]; each is NULL until first needed. */
     struct tls_context *probe_tls[2][2];
     struct networks probed; /* networks that health checks may contact (--probe-allow) */
@@ -108,7 +109,8 @@ struct health_checks {
 
 /* Returns the context (store, namespace, host and time) that the catalog needs to build a write to
  * an instance on host `a`. It is valid for this loop iteration. */
-struct catalog_scope health_make_catalog_scope(struct node *n, const struct catalog_agent *a);
+struct catalog_write_context health_make_catalog_write_context(struct node *n,
+                                                               const struct catalog_agent *a);
 /* An empty timer callback. The timer only has to wake the event loop, because the actual work runs
  * at the end of every iteration. */
 void health_wake_event_loop(void *context);

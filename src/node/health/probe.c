@@ -95,8 +95,9 @@ static void write_output_prefix(struct probe *p, struct buf *out)
         buf_span(out, p->check->method.len ? p->check->method : SPAN("GET"));
         buf_text(out, " ");
     }
-    buf_text(out, p->found.look ? p->address.host
-                                : redact_url_if_sensitive(catalog_check_url(p->check), &p->arena));
+    buf_text(out, p->found.look
+                      ? p->address.host
+                      : redact_url_if_sensitive(catalog_get_health_check_url(p->check), &p->arena));
     buf_text(out, ": ");
 }
 
@@ -126,7 +127,7 @@ static bool follow_registration(struct probe *p)
     struct catalog_key_parts place;
     struct catalog_record r;
     CHECK(catalog_parse_key(p->found.key, CATALOG_SERVICES, &place));
-    const struct catalog_instance *i = c ? catalog_find_by_key(c, &place) : NULL;
+    const struct catalog_instance *i = c ? catalog_find_instance_by_key(c, &place) : NULL;
     if (!i || !i->record)
         return false;
     if (catalog_instance_mod_revision(i) == p->found.revision)
@@ -239,7 +240,7 @@ static void evaluate_response(struct probe *p)
     buf_open(&says, &p->node->alloc);
     enum probe_verdict v = probe_exchange_get_result(p->talk, &says, &redirect);
     struct span text = arena_take(&p->arena, &says);
-    if (!redirect.location.len || !catalog_check_follows_redirects(p->check)) {
+    if (!redirect.location.len || !catalog_http_check_follows_redirects(p->check)) {
         probe_finish(p, statuses[v], false, text);
     } else if (p->moves++ == PROBE_REDIRECTS_MAX) {
         fail(p, false, "stopped after 10 redirects");
@@ -339,7 +340,7 @@ bool probe_begin(struct node *n, const struct catalog_instance *i, size_t at, bo
     if (node_is_copy(n))
         return false;
     struct catalog_record r;
-    catalog_read_instance(i, &n->turn, &r);
+    catalog_read_instance_record(i, &n->turn, &r);
     uint64_t hash = hash_bytes(r.checks[at].id, hash_bytes(kv_key(i->record), 0));
     struct probe *running = look ? NULL : map_get(&d->probes_by_check, hash);
     if (running && follow_registration(running) && running->found.at == at)
@@ -347,10 +348,10 @@ bool probe_begin(struct node *n, const struct catalog_instance *i, size_t at, bo
     struct probe *p = mem_zero(&n->alloc, sizeof(*p));
     arena_open_small(&p->arena, &n->alloc);
     p->node = n;
-    p->found = (struct catalog_report){ .key = arena_copy(&p->arena, kv_key(i->record)),
-                                        .at = at,
-                                        .look = look,
-                                        .revision = catalog_instance_mod_revision(i) };
+    p->found = (struct catalog_probe_report){ .key = arena_copy(&p->arena, kv_key(i->record)),
+                                              .at = at,
+                                              .look = look,
+                                              .revision = catalog_instance_mod_revision(i) };
     p->next = d->probes;
     if (p->next)
         p->next->prev = p;

@@ -27,8 +27,8 @@ struct probe_owner {
 struct probe {
     struct node *node;
     struct probe *next, *prev;
-    uint64_t check_hash;         /* this probe's key in the map probes_by_check */
-    struct catalog_report found; /* the result; its spans live in the arena */
+    uint64_t check_hash;               /* this probe's key in the map probes_by_check */
+    struct catalog_probe_report found; /* the result; its spans live in the arena */
     struct catalog_record record;
     const struct catalog_check *check;
     struct probe_target target;

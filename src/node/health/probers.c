@@ -44,7 +44,7 @@ static bool is_ready_leader(const struct node *n)
 /* True if this member should run the health check. Normally the check must be assigned to this
  * member, or this member was chosen to confirm a timeout that another member has reported. A member
  * that is cut off from the quorum and accepts provisional writes runs all checks itself. */
-static bool is_assigned_here(struct node *n, const struct catalog_ttl *t)
+static bool is_assigned_here(struct node *n, const struct catalog_check_timer *t)
 {
     const struct catalog *c = n->state.health->catalog;
     if (node_is_copy(n))
@@ -58,11 +58,11 @@ static bool is_assigned_here(struct node *n, const struct catalog_ttl *t)
     if (t->instance->held != CATALOG_UNCONFIRMED)
         return false;
     struct catalog_record r;
-    catalog_read_instance(t->instance, &n->turn, &r);
+    catalog_read_instance_record(t->instance, &n->turn, &r);
     return r.checks[t->at].second == n->header.member_id;
 }
 
-static void run_check(struct node *n, struct catalog_ttl *t)
+static void run_check(struct node *n, struct catalog_check_timer *t)
 {
     struct catalog *c = n->state.health->catalog;
     int64_t now = registry_clock_ms(n);
@@ -86,7 +86,7 @@ static void run_check(struct node *n, struct catalog_ttl *t)
 static bool run_due_checks(struct node *n)
 {
     struct health_checks *d = n->state.health;
-    struct catalog_ttl *t = catalog_next_due_probe(d->catalog);
+    struct catalog_check_timer *t = catalog_next_due_probe(d->catalog);
     if (t)
         loop_spend(n->loop, PROBERS_US);
     for (; t; t = catalog_next_due_probe(d->catalog)) {
@@ -128,7 +128,7 @@ static bool adopt_assignment(struct node *n)
 /* Decides whether a second member must repeat a probe that got no response, before the check
  * becomes critical. Returns that member's ID, or 0 if the result from member `from` is enough. */
 static uint64_t second_opinion(struct node *n, uint64_t from, const struct catalog_instance *i,
-                               const struct catalog_check *c, const struct catalog_report *f)
+                               const struct catalog_check *c, const struct catalog_probe_report *f)
 {
     struct health_checks *d = n->state.health;
     bool falls = f->status == CATALOG_CRITICAL && c->status < CATALOG_CRITICAL &&
@@ -137,14 +137,14 @@ static uint64_t second_opinion(struct node *n, uint64_t from, const struct catal
         return 0;
     if (c->held == CATALOG_UNCONFIRMED && catalog_is_prober(d->catalog, c->second))
         return c->second;
-    if (catalog_may_mark_critical_unconfirmed(d->guard, i, registry_clock_ms(n),
-                                              loop_wall_ms(n->loop)))
+    if (catalog_admit_unconfirmed_probe_failure(d->guard, i, registry_clock_ms(n),
+                                                loop_wall_ms(n->loop)))
         return 0;
     n->metrics.probes_unconfirmed++;
-    return catalog_pick_second_prober(d->catalog, i, from);
+    return catalog_pick_member_to_confirm_timeout(d->catalog, i, from);
 }
 
-static void record_result(struct node *n, uint64_t from, const struct catalog_report *f)
+static void record_result(struct node *n, uint64_t from, const struct catalog_probe_report *f)
 {
     const struct catalog *c = n->state.health->catalog;
     const struct catalog_probers *p = catalog_get_prober_list(c);
@@ -153,22 +153,22 @@ static void record_result(struct node *n, uint64_t from, const struct catalog_re
     struct txn t;
     if (!catalog_parse_key(f->key, CATALOG_SERVICES, &place))
         return;
-    const struct catalog_instance *i = catalog_find_by_key(c, &place);
+    const struct catalog_instance *i = catalog_find_instance_by_key(c, &place);
     if (!i || !i->record || catalog_instance_mod_revision(i) != f->revision || f->at >= i->n_checks)
         return;
-    catalog_read_instance(i, &n->turn, &r);
+    catalog_read_instance_record(i, &n->turn, &r);
     const struct catalog_check *check = &r.checks[f->at];
     if (catalog_pack_check_state(check) != f->seen)
         return;
-    struct catalog_scope x = health_make_catalog_scope(n, i->agent);
-    struct catalog_result found = { .check = check->id,
-                                    .status = f->status,
-                                    .output = f->output,
-                                    .second = second_opinion(n, from, i, check, f),
-                                    .damps = catalog_may_dampen_flapping(i),
-                                    .assignment = SPAN(CATALOG_PROBERS),
-                                    .assigned = p->revision };
-    enum err e = catalog_store_probe_result(&x, &found, &t);
+    struct catalog_write_context x = health_make_catalog_write_context(n, i->agent);
+    struct catalog_probe_result found = { .check = check->id,
+                                          .status = f->status,
+                                          .output = f->output,
+                                          .second = second_opinion(n, from, i, check, f),
+                                          .damps = catalog_may_delay_flapping_recovery(i),
+                                          .assignment = SPAN(CATALOG_PROBERS),
+                                          .assigned = p->revision };
+    enum err e = catalog_build_probe_result_txn(&x, &found, &t);
     if (e == ERR_OK && t.n_ops)
         e = replica_propose_txn(n, &t);
     if (e != ERR_OK)
@@ -191,17 +191,17 @@ static void flush_results(struct node *n)
     buf_shrink(&d->probers.found, PROBERS_BYTES);
 }
 
-void probers_on_result(struct node *n, struct catalog_report *f)
+void probers_on_result(struct node *n, struct catalog_probe_report *f)
 {
     struct health_checks *d = n->state.health;
     struct catalog_key_parts place;
     struct catalog_record r;
     CHECK(catalog_parse_key(f->key, CATALOG_SERVICES, &place));
     const struct catalog_instance *i =
-        registry_catalog(n) ? catalog_find_by_key(d->catalog, &place) : NULL;
-    struct catalog_ttl *t = catalog_find_check_timer(i, f->at);
+        registry_catalog(n) ? catalog_find_instance_by_key(d->catalog, &place) : NULL;
+    struct catalog_check_timer *t = catalog_find_check_timer(i, f->at);
     if (f->look && !registry_is_partitioned(n)) {
-        heartbeat_on_port_probe(n, t, f->status);
+        heartbeat_on_port_probe_result(n, t, f->status);
         return;
     }
     if (t)
@@ -217,7 +217,7 @@ void probers_on_result(struct node *n, struct catalog_report *f)
         catalog_retry_probe(d->catalog, t);
     if (outdated || !(needed || catalog_should_store_check_output(d->catalog, i, f->at, f->output)))
         return;
-    catalog_read_instance(i, &n->turn, &r);
+    catalog_read_instance_record(i, &n->turn, &r);
     f->seen = catalog_pack_check_state(&r.checks[f->at]);
     if (is_ready_leader(n)) {
         record_result(n, n->header.member_id, f);
@@ -230,7 +230,7 @@ void probers_on_result(struct node *n, struct catalog_report *f)
 
 bool probers_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *frame)
 {
-    struct catalog_report f;
+    struct catalog_probe_report f;
     struct span in = frame->probed.found;
     if (frame->type != PEER_PROBED)
         return false;
@@ -296,15 +296,15 @@ static bool has_records(const struct catalog_agent *a)
 
 static void move_from(struct node *n, const struct catalog_agent *a, struct span to)
 {
-    struct catalog_scope x = health_make_catalog_scope(n, a);
+    struct catalog_write_context x = health_make_catalog_write_context(n, a);
     struct txn t;
-    enum err e = a->itself ? catalog_move_instance(&x, a->itself, to, &t) : ERR_OK;
+    enum err e = a->itself ? catalog_build_move_instance_txn(&x, a->itself, to, &t) : ERR_OK;
     if (a->itself && e == ERR_OK)
         e = replica_propose_txn(n, &t);
     for (uint32_t i = 0; i < a->instances.n && i < PROBERS_MOVES_MAX && e == ERR_OK; i++) {
         if (!a->instances.items[i]->record)
             continue;
-        e = catalog_move_instance(&x, a->instances.items[i], to, &t);
+        e = catalog_build_move_instance_txn(&x, a->instances.items[i], to, &t);
         if (e == ERR_OK)
             e = replica_propose_txn(n, &t);
     }
@@ -321,7 +321,7 @@ static bool is_vacated(struct node *n, const struct catalog_address *a)
     struct catalog_member m;
     struct catalog_address other;
     for (size_t i = 0; i < replica_cluster(n)->n; i++)
-        if (registry_get_member_node(n, i, &n->turn, &m) &&
+        if (registry_get_catalog_node_of_member(n, i, &n->turn, &m) &&
             catalog_parse_address(m.address, &other) && other.host == a->host &&
             memcmp(other.bytes, a->bytes, sizeof(a->bytes)) == 0)
             return false;
@@ -342,7 +342,8 @@ static struct catalog_address address_of(struct node *n, size_t i)
     for (size_t k = 0; k < p->n; k++)
         if (p->items[k].id == replica_cluster(n)->members[i].id)
             was = p->items[k].address;
-    if (!registry_get_member_node(n, i, &n->turn, &m) || !catalog_parse_address(m.address, &now))
+    if (!registry_get_catalog_node_of_member(n, i, &n->turn, &m) ||
+        !catalog_parse_address(m.address, &now))
         return was;
     if (was.host == CATALOG_HOST_NAME || !is_vacated(n, &was))
         return now;

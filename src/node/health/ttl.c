@@ -76,7 +76,7 @@ static void encode_ages(void *context, const struct catalog_instance *i)
 {
     struct page *p = context;
     int64_t now = registry_clock_ms(p->node);
-    for (const struct catalog_ttl *t = i->ttl; t; t = t->next)
+    for (const struct catalog_check_timer *t = i->ttl; t; t = t->next)
         if (t->heard_ms && !t->active)
             catalog_encode_heartbeat(i, t->at, now - t->heard_ms, p->out);
 }
@@ -151,7 +151,7 @@ static void receive_heartbeats(struct node *n, uint64_t from, struct span heartb
     int64_t ms_ago;
     size_t at;
     while (catalog_decode_heartbeat(&heartbeats, &place, &at, &ms_ago)) {
-        const struct catalog_instance *i = catalog_find_by_key(d->catalog, &place);
+        const struct catalog_instance *i = catalog_find_instance_by_key(d->catalog, &place);
         if (i)
             catalog_on_heartbeat(d->catalog, i, at, ms_ago, via);
         if (i && !ms_ago)
@@ -198,21 +198,21 @@ bool heartbeat_on_peer_frame(struct node *n, uint64_t from, const struct peer_fr
 /* True if the leader can reach the member that received the check's last heartbeat. If that member
  * is unreachable, missing heartbeats do not show that the instance has failed: it may just be
  * unable to reach that member too. */
-static bool receiver_is_reachable(struct node *n, const struct catalog_ttl *t)
+static bool receiver_is_reachable(struct node *n, const struct catalog_check_timer *t)
 {
     const struct heartbeats *h = &n->state.health->heartbeats;
     return t->via < REGISTRY_VIA_OTHERS ||
            peers_connected(n, h->members[t->via - REGISTRY_VIA_OTHERS].id);
 }
 
-static enum err propose_expiry(struct node *n, const struct catalog_ttl *t)
+static enum err propose_expiry(struct node *n, const struct catalog_check_timer *t)
 {
     const struct catalog_instance *i = t->instance;
-    struct catalog_scope x = health_make_catalog_scope(n, i->agent);
+    struct catalog_write_context x = health_make_catalog_write_context(n, i->agent);
     struct catalog_record r;
     struct buf output;
     struct txn txn;
-    catalog_read_instance(i, &n->turn, &r);
+    catalog_read_instance_record(i, &n->turn, &r);
     const struct catalog_check *c = &r.checks[t->at];
     buf_open(&output, &n->alloc);
     buf_text(&output, "TTL expired");
@@ -220,7 +220,8 @@ static enum err propose_expiry(struct node *n, const struct catalog_ttl *t)
         buf_text(&output, " (last output before timeout follows): ");
         buf_span(&output, c->output);
     }
-    enum err e = catalog_update_check(&x, c->id, CATALOG_CRITICAL, buf_all(&output), false, &txn);
+    enum err e =
+        catalog_build_update_check_txn(&x, c->id, CATALOG_CRITICAL, buf_all(&output), false, &txn);
     buf_close(&output);
     return e == ERR_OK && txn.n_ops ? replica_propose_txn(n, &txn) : e;
 }
@@ -229,24 +230,24 @@ static enum err propose_expiry(struct node *n, const struct catalog_ttl *t)
  * or waiting. Two conditions rule out a network problem as the cause. The member that received the
  * heartbeats must be reachable. And only a few of the service's instances may be overdue, unless
  * the service has just this one instance. */
-static bool may_expire_now(struct node *n, const struct catalog_ttl *t)
+static bool may_expire_now(struct node *n, const struct catalog_check_timer *t)
 {
     struct health_checks *d = n->state.health;
     const struct catalog_instance *i = t->instance;
     bool alone = i->service && i->service->instances.n == 1;
     return receiver_is_reachable(n, t) &&
-           (alone || catalog_may_mark_critical_unconfirmed(d->guard, i, registry_clock_ms(n),
-                                                           loop_wall_ms(n->loop)));
+           (alone || catalog_admit_unconfirmed_probe_failure(d->guard, i, registry_clock_ms(n),
+                                                             loop_wall_ms(n->loop)));
 }
 
 /* Returns how long the check's expiry has been postponed, or 0 if it is not postponed. The start
  * time is stored in the instance's record, so it survives a leader change. */
-static int64_t held_ms(struct node *n, const struct catalog_ttl *t)
+static int64_t held_ms(struct node *n, const struct catalog_check_timer *t)
 {
     struct catalog_record r;
     if (t->instance->held != CATALOG_UNCONFIRMED)
         return 0;
-    catalog_read_instance(t->instance, &n->turn, &r);
+    catalog_read_instance_record(t->instance, &n->turn, &r);
     int64_t ms = loop_wall_ms(n->loop) - r.checks[t->at].held_ms;
     if (!r.checks[t->at].held)
         return 0;
@@ -257,20 +258,20 @@ static int64_t held_ms(struct node *n, const struct catalog_ttl *t)
 
 /* Leaves the check's status unchanged for now and records the failure as unconfirmed. */
 static enum err postpone_expiry(struct node *n, const struct catalog_instance *i,
-                                struct catalog_ttl *t)
+                                struct catalog_check_timer *t)
 {
     struct catalog_record r;
     struct txn txn;
-    struct catalog_scope x = health_make_catalog_scope(n, i->agent);
-    catalog_read_instance(i, &n->turn, &r);
-    struct catalog_result found = { .check = r.checks[t->at].id,
-                                    .status = CATALOG_CRITICAL,
-                                    .second = n->header.member_id };
-    enum err e = catalog_store_probe_result(&x, &found, &txn);
+    struct catalog_write_context x = health_make_catalog_write_context(n, i->agent);
+    catalog_read_instance_record(i, &n->turn, &r);
+    struct catalog_probe_result found = { .check = r.checks[t->at].id,
+                                          .status = CATALOG_CRITICAL,
+                                          .second = n->header.member_id };
+    enum err e = catalog_build_probe_result_txn(&x, &found, &txn);
     return e == ERR_OK && txn.n_ops ? replica_propose_txn(n, &txn) : e;
 }
 
-static void handle_overdue(struct node *n, struct catalog_ttl *t)
+static void handle_overdue(struct node *n, struct catalog_check_timer *t)
 {
     struct health_checks *d = n->state.health;
     const struct catalog_instance *i = t->instance;
@@ -297,7 +298,8 @@ static void handle_overdue(struct node *n, struct catalog_ttl *t)
     }
 }
 
-void heartbeat_on_port_probe(struct node *n, struct catalog_ttl *t, enum catalog_status status)
+void heartbeat_on_port_probe_result(struct node *n, struct catalog_check_timer *t,
+                                    enum catalog_status status)
 {
     struct health_checks *d = n->state.health;
     const struct catalog_instance *i = t ? t->instance : NULL;
@@ -318,7 +320,7 @@ static bool handle_all_overdue(struct node *n)
 {
     struct health_checks *d = n->state.health;
     struct heartbeats *h = &d->heartbeats;
-    struct catalog_ttl *t = catalog_next_expired_ttl(d->catalog);
+    struct catalog_check_timer *t = catalog_next_expired_ttl(d->catalog);
     if (t)
         loop_spend(n->loop, HEARTBEAT_EXPIRE_US);
     for (; t; t = catalog_next_expired_ttl(d->catalog)) {
@@ -353,7 +355,7 @@ static void probe_overdue_ports(struct node *n)
 {
     struct health_checks *d = n->state.health;
     struct heartbeats *h = &d->heartbeats;
-    struct catalog_ttl *t;
+    struct catalog_check_timer *t;
     if (loop_now_ms(n->loop) < h->ports_due_ms || n->state.stopping)
         return;
     h->ports_due_ms = loop_now_ms(n->loop) + PORT_PROBES_MS;
@@ -384,7 +386,7 @@ static bool run_as_leader(struct node *n)
     return handle_all_overdue(n);
 }
 
-bool heartbeat_expire_overdue(struct node *n)
+bool heartbeat_expire_overdue_ttl_checks(struct node *n)
 {
     struct heartbeats *h = &n->state.health->heartbeats;
     registry_advance_clock(n);

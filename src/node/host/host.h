@@ -141,9 +141,9 @@ void subsystems_recheck_permissions(struct node *n);
 bool subsystems_release_kv_references(
     struct node *n); /* true if no subsystem pins a version any more */
 /* Saves the current gauge values, which are reported while a checkpoint is being loaded. */
-void subsystems_save_gauges(struct node *n);
-void subsystems_on_state_dropped(struct node *n);
-void subsystems_on_state_installed(struct node *n);
+void subsystems_cache_gauge_values(struct node *n);
+void subsystems_on_state_machine_dropped(struct node *n);
+void subsystems_on_state_machine_installed(struct node *n);
 bool subsystems_run_background_step(struct node *n);
 bool subsystems_end_iteration(struct node *n);
 void subsystems_tick(struct node *n);
@@ -177,7 +177,7 @@ struct states {
     struct region *region;
     struct federation *federation;
     struct secrets *secrets;
-    struct providers *providers;
+    struct vault_cache *providers;
     struct sinks *sinks;
     struct vault_state *vault;
     struct resolver *resolver;

@@ -91,13 +91,13 @@ bool subsystems_release_kv_references(struct node *n)
     return all;
 }
 
-void subsystems_save_gauges(struct node *n)
+void subsystems_cache_gauge_values(struct node *n)
 {
     n->subsystems.before_load = (struct gauges){ 0 };
     subsystems_collect_gauges(n, &n->subsystems.before_load);
 }
 
-void subsystems_on_state_dropped(struct node *n)
+void subsystems_on_state_machine_dropped(struct node *n)
 {
     CHECK(!n->subsystems.ended);
     n->subsystems.loading = true;
@@ -106,7 +106,7 @@ void subsystems_on_state_dropped(struct node *n)
             n->subsystems.table[i]->dropped(n);
 }
 
-void subsystems_on_state_installed(struct node *n)
+void subsystems_on_state_machine_installed(struct node *n)
 {
     CHECK(!n->subsystems.ended);
     n->subsystems.loading = false;

@@ -23,7 +23,7 @@ static void record(struct node *n, struct span user, int64_t revision)
  * was in progress during the deletion may have stored its token afterwards. */
 static void record_line(struct node *n, size_t i)
 {
-    struct journal_line line = journal_get_entry(n->machine.journal, i);
+    struct journal_entry line = journal_get_entry(n->machine.journal, i);
     if (line.what == JOURNAL_USER_DELETE ||
         (line.what == JOURNAL_USER_ADD && deleted_at(n, line.name)))
         record(n, line.name, line.revision);

@@ -604,7 +604,7 @@ enum err login_set_request_author(struct call *call, struct request *r)
         r->author = login_connection_user(call);
     /* This request cancels a stuck membership change. Without a quorum no read index would arrive,
      * so the credential is not rechecked. */
-    if (reconfigure_undoes_pending_change(n, r) && read_barrier_is_unnecessary(n))
+    if (reconfigure_request_undoes_pending_change(n, r) && read_barrier_is_unnecessary(n))
         c->confirmed = true;
     if (r->author.len)
         r->auth_revision = c->granted ? REQUEST_BY_NODE : revision_for(call);

@@ -170,8 +170,8 @@ static bool is_signed_out(struct node *n, const struct kv_version *v)
                                                      { .part = span_from(name, name.len / 2) } };
     for (size_t i = 0; i < sizeof(filters) / sizeof(*filters); i++) {
         const struct kv_version *signout = kv_get(n->machine.kv, signout_key(n, filters[i]), 0);
-        if (signout && region_get_key_entry(n->machine.region, kv_key(signout)).hlc >
-                           region_get_key_entry(n->machine.region, kv_key(v)).hlc)
+        if (signout && region_get_key_replication_metadata(n->machine.region, kv_key(signout)).hlc >
+                           region_get_key_replication_metadata(n->machine.region, kv_key(v)).hlc)
             return true;
     }
     return false;
@@ -312,7 +312,7 @@ static bool may_forget_signout(struct node *n, struct span key)
     uint32_t group = region_get_key_placement(m->regions, key).group;
     if (!group)
         return true;
-    struct region_entry e = region_get_key_entry(m->region, key);
+    struct region_key_metadata e = region_get_key_replication_metadata(m->region, key);
     if (region_vector_get(region_stable_version_vector(m->region, group), e.origin) < e.number)
         n->state.identity->keep_signouts_ms = loop_now_ms(n->loop) + SCAN_MS;
     return loop_now_ms(n->loop) >= n->state.identity->keep_signouts_ms;

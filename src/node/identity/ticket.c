@@ -29,7 +29,7 @@ static bool sign(struct node *n, struct span environment, struct span text, uint
 
 static void append_origin(struct call *call, int64_t end_s, struct buf *ticket)
 {
-    struct bearer_origin o = credential_record_for_caller(call, call->caller.said);
+    struct bearer_origin o = credential_origin_from_caller(call, call->caller.said);
     struct buf bytes;
     /* Leave the credential's expiry time out of the ticket if the ticket expires first anyway. Also
      * leave it out for a login session. A session's expiry keeps advancing, which would keep

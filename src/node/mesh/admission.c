@@ -27,7 +27,7 @@ static struct span hashed(struct span prefix, struct span text, struct arena *ar
 }
 
 static void put_token(struct node *n, struct txn *t, struct span key,
-                      const struct authority_join *join)
+                      const struct ca_join_token *join)
 {
     struct buf b;
     buf_open(&b, &n->alloc);
@@ -75,10 +75,10 @@ enum err mesh_create_service_join_token(struct mesh_call *c)
     uint8_t *secret = arena_alloc(&c->arena, JOIN_BYTES);
     cipher_random(secret, JOIN_BYTES);
     struct span token = encoded(SPAN(JOIN_PREFIX), span_of(secret, JOIN_BYTES), &c->arena);
-    struct authority_join join = { .service = mesh_format_name("", a->name, &c->arena),
-                                   .uses = a->uses ? a->uses : 1,
-                                   .until_s =
-                                       mesh_now_s(n) + (a->ttl_s ? a->ttl_s : AUTHORITY_JOIN_S) };
+    struct ca_join_token join = { .service = mesh_format_name("", a->name, &c->arena),
+                                  .uses = a->uses ? a->uses : 1,
+                                  .until_s =
+                                      mesh_now_s(n) + (a->ttl_s ? a->ttl_s : AUTHORITY_JOIN_S) };
     put_token(n, &t, hashed(keys_prefix(KEYS_MESH_JOIN), token, &n->turn), &join);
     jsonw_put_text(&c->w, "token", token);
     jsonw_put_text(&c->w, "user", a->role.role);
@@ -114,7 +114,7 @@ const char *mesh_check_join_token(struct mesh_call *c, struct txn *t)
     struct span key = hashed(keys_prefix(KEYS_MESH_JOIN), c->ask->token, &n->turn);
     struct span request = hashed(SPAN_NONE, c->ask->csr, &n->turn);
     const struct kv_version *v = kv_get(n->machine.kv, key, 0);
-    struct authority_join join;
+    struct ca_join_token join;
     if (!v || !ca_decode_join_token(kv_value(v), &join))
         return "the join token is unknown, or expired over an hour ago";
     if (!span_equal(join.service, mesh_format_name("", c->ask->name, &c->arena)))
@@ -137,7 +137,7 @@ void mesh_delete_expired_join_tokens(struct node *n)
 {
     struct txn t = { .arena = &n->turn };
     struct kv_range_result found;
-    struct authority_join join;
+    struct ca_join_token join;
     if (loop_now_ms(n->loop) < n->state.mesh->tokens_ms)
         return;
     mesh_list_keys(n, keys_prefix(KEYS_MESH_JOIN), &found);

@@ -18,7 +18,7 @@ void mesh_load_ca(struct node *n)
         v && n->machine.level >= MESH_LEVEL &&
         ca_decode_state(arena_copy(&m->memory, kv_value(v)), &m->memory, &m->authority);
     if (!m->has_authority)
-        m->authority = (struct authority){ 0 };
+        m->authority = (struct ca_state){ 0 };
     ca_build_trust_bundle(&m->authority, &m->memory, &m->trust);
     mesh_load_regional_issuers(n);
     listen_set_mesh_ca_roots(n, m->trust.roots);
@@ -31,7 +31,7 @@ void mesh_load_ca(struct node *n)
 struct ca_change {
     struct node *node;
     struct arena *arena; /* zeroed when freed, because it holds private keys */
-    struct authority authority;
+    struct ca_state authority;
     struct txn txn;
 };
 
@@ -71,9 +71,9 @@ enum err mesh_decrypt_key(struct node *n, struct span certificate, struct span s
     return crypt_key(n, false, certificate, sealed, arena, key);
 }
 
-static enum err sign_revocations(struct ca_change *x, struct authority_signer *s)
+static enum err sign_revocations(struct ca_change *x, struct ca_signer *s)
 {
-    const struct authority *a = &x->authority;
+    const struct ca_state *a = &x->authority;
     struct span key;
     enum err e = mesh_decrypt_key(x->node, s->issuer, s->issuer_key, x->arena, &key);
     if (e == ERR_OK)
@@ -93,7 +93,7 @@ static struct x509_cert_spec order_for(struct node *n, struct span domain, struc
 }
 
 enum err mesh_create_issuer(struct node *n, struct span domain, struct span region,
-                            struct span root_key, struct arena *arena, struct authority_signer *s)
+                            struct span root_key, struct arena *arena, struct ca_signer *s)
 {
     enum err e =
         root_key.len ? ERR_OK : mesh_decrypt_key(n, s->root, s->root_key, arena, &root_key);
@@ -111,7 +111,7 @@ enum err mesh_create_issuer(struct node *n, struct span domain, struct span regi
                          : ERR_BAD_REQUEST;
 }
 
-static enum err new_issuer(struct ca_change *x, struct authority_signer *s, struct span root_key)
+static enum err new_issuer(struct ca_change *x, struct ca_signer *s, struct span root_key)
 {
     int64_t until_s = mesh_now_s(x->node) + AUTHORITY_ISSUER_S;
     s->issuer_until_s = until_s < s->root_until_s ? until_s : s->root_until_s;
@@ -121,10 +121,10 @@ static enum err new_issuer(struct ca_change *x, struct authority_signer *s, stru
 
 /* Creates a root certificate and an issuing (intermediate) certificate. If `export` is not NULL,
  * the root key is written to that response instead of being stored. */
-static enum err new_root(struct ca_change *x, struct authority_signer *s, struct jsonw *export)
+static enum err new_root(struct ca_change *x, struct ca_signer *s, struct jsonw *export)
 {
     struct span key = x509_generate_key(x->arena);
-    *s = (struct authority_signer){ .root_until_s = mesh_now_s(x->node) + AUTHORITY_ROOT_S };
+    *s = (struct ca_signer){ .root_until_s = mesh_now_s(x->node) + AUTHORITY_ROOT_S };
     struct x509_cert_spec order = order_for(x->node, x->authority.domain, key, x->arena);
     order.until_s = s->root_until_s;
     s->root = x509_issue_cert(&order, x->arena);
@@ -174,7 +174,7 @@ enum err mesh_create_ca(struct mesh_call *c)
     return commit(c, &x, new_root(&x, x.authority.signers, c->ask->export_root ? &c->w : NULL));
 }
 
-static const char *cannot_rotate(const struct authority *a, const struct mesh_rest_request *ask)
+static const char *cannot_rotate(const struct ca_state *a, const struct mesh_rest_request *ask)
 {
     if (ask->force)
         return a->step == AUTHORITY_STEADY ? "no rotation is under way: begin one without force"
@@ -190,7 +190,7 @@ enum err mesh_rotate_ca(struct mesh_call *c)
 {
     const struct mesh_rest_request *ask = c->ask;
     struct ca_change x;
-    struct authority *a = &x.authority;
+    struct ca_state *a = &x.authority;
     enum err e = ERR_OK;
     change_begin(&x, c->node, &c->arena);
     c->detail = cannot_rotate(a, ask);
@@ -248,7 +248,7 @@ static void check_instance(void *context, const struct catalog_instance *i)
         l->n == MESH_WAITING_MAX ||
         !memmem(i->record->value, i->record->value_size, MESH_TRUST_META, strlen(MESH_TRUST_META)))
         return;
-    catalog_read_instance(i, &l->scratch, &record);
+    catalog_read_instance_record(i, &l->scratch, &record);
     for (size_t k = 0; k < record.n_meta; k++)
         if (span_is(record.meta[k].name, MESH_TRUST_META) &&
             number_read(record.meta[k].value, &epoch) &&
@@ -263,7 +263,7 @@ static void check_instance(void *context, const struct catalog_instance *i)
  * well before the old issuing certificate expires. */
 static bool may_wait(const struct node *n)
 {
-    const struct authority *a = &n->state.mesh->authority;
+    const struct ca_state *a = &n->state.mesh->authority;
     return a->step != AUTHORITY_STEADY &&
            a->signers[0].issuer_until_s - mesh_now_s(n) >= AUTHORITY_TTL_MAX_S;
 }
@@ -301,8 +301,8 @@ static bool waits_for_region(const struct node *n)
 
 void mesh_write_ca_status(struct mesh_call *c)
 {
-    const struct authority *a = &c->node->state.mesh->authority;
-    const struct authority_signer *s = ca_active_signer(a);
+    const struct ca_state *a = &c->node->state.mesh->authority;
+    const struct ca_signer *s = ca_active_signer(a);
     struct jsonw *w = &c->w;
     struct laggards l;
     jsonw_put_object(w, "authority");
@@ -335,10 +335,10 @@ void mesh_write_ca_status(struct mesh_call *c)
 static void adopt_revocations(struct node *n, struct arena *arena)
 {
     const struct mesh *m = n->state.mesh;
-    struct authority_serials all = ca_list_revoked_serials(&m->authority, &m->regions, arena);
+    struct ca_serial_list all = ca_list_revoked_serials(&m->authority, &m->regions, arena);
     struct ca_change x;
     change_begin(&x, n, arena);
-    size_t taken = mesh_denylist_adopt(n, &x.authority);
+    size_t taken = mesh_denylist_merge_into_ca_state(n, &x.authority);
     for (size_t i = m->authority.n_revoked; i < all.n; i++)
         taken += ca_revoke_serial(&x.authority, all.items[i], mesh_now_s(n), true);
     if (taken && sign_all_revocations(&x) == ERR_OK &&
@@ -347,10 +347,10 @@ static void adopt_revocations(struct node *n, struct arena *arena)
              taken);
 }
 
-static void run_rotation_task(struct node *n, enum authority_task task, struct arena *arena)
+static void run_rotation_task(struct node *n, enum ca_rotation_task task, struct arena *arena)
 {
     struct ca_change x;
-    struct authority *a = &x.authority;
+    struct ca_state *a = &x.authority;
     enum err e = ERR_OK;
     change_begin(&x, n, arena);
     if (task != AUTHORITY_ADVANCE) {
@@ -371,7 +371,7 @@ void mesh_tick_ca_rotation(struct node *n)
     struct arena arena;
     int64_t now = loop_now_ms(n->loop);
     int64_t left_s = ca_active_signer(&m->authority)->issuer_until_s - mesh_now_s(n);
-    enum authority_task task = ca_next_rotation_task(&m->authority, mesh_now_s(n));
+    enum ca_rotation_task task = ca_next_rotation_task(&m->authority, mesh_now_s(n));
     if (left_s < AUTHORITY_WARN_S && now >= m->warn_ms) {
         m->warn_ms = now + WARN_MS;
         slog(SLOG_ERROR, "the mesh's issuing certificate expires soon: run `confman mesh renew`",
@@ -407,7 +407,7 @@ static bool verify_key(struct node *n, struct span certificate, struct span seal
 
 static bool verify_shared_ca(struct node *n, struct span name, struct span value, size_t *opened)
 {
-    struct authority a;
+    struct ca_state a;
     if (name.len)
         return true; /* Skip store keys that merely start with the CA record's key. */
     bool good = ca_decode_state(value, &n->turn, &a);
@@ -425,15 +425,15 @@ bool mesh_can_decrypt_ca(struct node *n, struct span record)
 
 static bool verify_regional_ca(struct node *n, struct span name, struct span value, size_t *opened)
 {
-    struct authority_region r = { .name = name };
+    struct ca_region_record r = { .name = name };
     bool good = ca_decode_region_record(value, &r);
     for (size_t i = 0; good && i < r.n_issuers; i++)
         good = verify_key(n, r.issuers[i].certificate, r.issuers[i].key, opened);
     return good;
 }
 
-void mesh_verify_ca_keys(struct node *n, struct secrets_tally *tally)
+void mesh_verify_ca_keys(struct node *n, struct secrets_verify_counts *tally)
 {
-    secrets_verify_prefix(n, keys_prefix(KEYS_MESH_ROOT), verify_shared_ca, tally);
-    secrets_verify_prefix(n, keys_prefix(KEYS_MESH_CA), verify_regional_ca, tally);
+    secrets_verify_records_under_prefix(n, keys_prefix(KEYS_MESH_ROOT), verify_shared_ca, tally);
+    secrets_verify_records_under_prefix(n, keys_prefix(KEYS_MESH_CA), verify_regional_ca, tally);
 }

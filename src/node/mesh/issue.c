@@ -14,7 +14,7 @@ static const char *validate_certificate(struct node *n, struct span chain, bool 
         !mesh_parse_spiffe_id(facts->uri, &domain, name) ||
         !span_equal(domain, m->authority.domain))
         return "the old certificate is not from this mesh's authority: join again";
-    if (ca_is_revoked_in_any_region(&m->authority, &m->regions, facts->serial) ||
+    if (ca_is_serial_revoked_in_any_region(&m->authority, &m->regions, facts->serial) ||
         mesh_denylist_has(n, facts->serial))
         return "the old certificate was revoked: join again";
     if (mesh_now_s(n) >= facts->until_s + (renewal ? AUTHORITY_GRACE_S : 0))
@@ -62,7 +62,8 @@ static enum err authorize_issue(struct mesh_call *c, struct txn *t)
     const struct mesh_rest_request *a = c->ask;
     enum err anonymous = c->request.credential_error;
     if (anonymous == ERR_OK)
-        anonymous = call_authorize_item(&c->request, call_key_resource(CALL_USER, SPAN_NONE));
+        anonymous =
+            call_authorize_item(&c->request, call_acl_resource_for_key(CALL_USER, SPAN_NONE));
     if (a->chain.len)
         c->detail = check_renewal(c);
     else if (a->token.len)
@@ -94,12 +95,12 @@ enum err mesh_get_trust_bundle(struct mesh_call *c)
     return ERR_OK;
 }
 
-static struct authority_signer signer_now(const struct node *n)
+static struct ca_signer signer_now(const struct node *n)
 {
     const struct mesh *m = n->state.mesh;
-    const struct authority_issuer *own =
+    const struct ca_regional_issuer *own =
         ca_active_regional_issuer(&m->authority, &m->regions, mesh_now_s(n));
-    struct authority_signer s = *ca_active_signer(&m->authority);
+    struct ca_signer s = *ca_active_signer(&m->authority);
     if (own) {
         s.issuer = own->certificate;
         s.issuer_key = own->key;
@@ -109,8 +110,8 @@ static struct authority_signer signer_now(const struct node *n)
 
 static enum err issue(struct mesh_call *c)
 {
-    const struct authority *a = &c->node->state.mesh->authority;
-    struct authority_signer s = signer_now(c->node);
+    const struct ca_state *a = &c->node->state.mesh->authority;
+    struct ca_signer s = signer_now(c->node);
     struct mesh_name name = c->ask->name;
     struct x509_cert_info facts;
     int64_t now_s = mesh_now_s(c->node), left_s = s.issuer_until_s - now_s;

@@ -17,19 +17,19 @@ bool mesh_may_read_service(const struct call_request *request, struct mesh_name 
     struct arena *arena = &request->call->node->turn;
     struct span key = arena_format_span(arena, CATALOG_SERVICES "%.*s/%.*s/", SPAN_ARG(name.ns),
                                         SPAN_ARG(name.service));
-    return call_is_item_allowed(request, call_prefix_resource(CALL_READ, key, arena));
+    return call_is_item_allowed(request, call_acl_resource_for_prefix(CALL_READ, key, arena));
 }
 
 bool mesh_may_read_config(const struct call_request *request, struct span config)
 {
     struct span key = ARENA_JOIN(&request->call->node->turn, SPAN(MESH_CONFIGS), config);
-    return call_is_item_allowed(request, call_key_resource(CALL_READ, key));
+    return call_is_item_allowed(request, call_acl_resource_for_key(CALL_READ, key));
 }
 
 bool mesh_may_write_key(const struct call_request *request, struct span key)
 {
-    return call_is_item_allowed(request, call_key_resource(CALL_PUT, key)) &&
-           call_is_item_allowed(request, call_key_resource(CALL_DELETE, key));
+    return call_is_item_allowed(request, call_acl_resource_for_key(CALL_PUT, key)) &&
+           call_is_item_allowed(request, call_acl_resource_for_key(CALL_DELETE, key));
 }
 
 bool mesh_are_catalogs_loaded(const struct node *n)
@@ -44,7 +44,7 @@ static size_t count_in(const struct catalog *catalog, struct mesh_name name, str
     size_t count = 0;
     for (size_t k = 0; s && k < s->instances.n; k++) {
         const struct catalog_instance *i = s->instances.items[k];
-        count += (!tag.len || catalog_has_tag(i, tag)) &&
+        count += (!tag.len || catalog_instance_has_tag(i, tag)) &&
                  (!healthy || catalog_instance_status(i) <= CATALOG_WARNING);
     }
     return count;
@@ -109,7 +109,7 @@ static void config_changed(struct node *n, const struct kv_version *v)
 
 static void instances_changed(struct node *n, const struct catalog *catalog)
 {
-    const struct catalog_touch *t;
+    const struct catalog_invalidated_query *t;
     if (!catalog || catalog != registry_catalog(n) || !n->state.mesh->streams)
         /* Only the local catalog is handled here. Changes in other regions reach xDS through
          * on_keys_changed. */
@@ -124,7 +124,7 @@ static void instances_changed(struct node *n, const struct catalog *catalog)
 static void hosts_changed(void *context)
 {
     struct node *n = context;
-    xds_invalidate_hosts(n->state.mesh->xds);
+    xds_invalidate_resolved_host_names(n->state.mesh->xds);
     mesh_schedule_xds_push(n);
 }
 
@@ -144,7 +144,7 @@ static void follow_regions(struct node *n)
 
 static void on_keys_changed(struct node *n, const struct machine_done *d)
 {
-    struct catalog_piece piece;
+    struct catalog_chunk_id piece;
     instances_changed(n, registry_catalog(n));
     for (size_t i = 0; i < d->n_own; i++) {
         struct span key = kv_key(d->own[i].now);

@@ -8,7 +8,7 @@
 struct call;
 struct mesh_name;
 struct node;
-struct secrets_tally;
+struct secrets_verify_counts;
 struct subsystem;
 
 extern const struct subsystem mesh_subsystem;
@@ -16,7 +16,7 @@ void mesh_handle_rest(struct call *call); /* /v1/mesh */
 
 /* Used to verify a backup: tests whether the mesh CA's private keys can be decrypted, and counts
  * the results in `tally`. */
-void mesh_verify_ca_keys(struct node *n, struct secrets_tally *tally);
+void mesh_verify_ca_keys(struct node *n, struct secrets_verify_counts *tally);
 /* True if this node can decrypt the private keys in a value of KEYS_MESH_ROOT. */
 bool mesh_can_decrypt_ca(struct node *n, struct span record);
 

@@ -38,10 +38,10 @@ struct mesh {
 
     bool has_authority;
     uint8_t level;                    /* cluster version at which the CA was loaded */
-    struct authority authority;       /* in-memory copy of the stored CA */
-    struct authority_regions regions; /* in-memory copy of each region's CA record */
+    struct ca_state authority;        /* in-memory copy of the stored CA */
+    struct ca_region_records regions; /* in-memory copy of each region's CA record */
     uint64_t table;                   /* hash of the region names */
-    struct authority_trust trust;
+    struct ca_trust_bundle trust;
     struct arena memory;
     int64_t upkeep_ms, laggards_ms, warn_ms, tokens_ms; /* next due time of each periodic task */
 
@@ -129,7 +129,7 @@ enum err mesh_decrypt_key(struct node *n, struct span certificate, struct span s
  * regions share. If root_key is empty, the stored root key is used. Returns ERR_BAD_REQUEST if
  * root_key does not match the root. */
 enum err mesh_create_issuer(struct node *n, struct span domain, struct span region,
-                            struct span root_key, struct arena *arena, struct authority_signer *s);
+                            struct span root_key, struct arena *arena, struct ca_signer *s);
 /* True if a CA rotation still has to wait for a sidecar in this region. */
 bool mesh_has_lagging_sidecars(struct node *n);
 enum err mesh_create_ca(struct mesh_call *c);
@@ -142,7 +142,7 @@ void mesh_load_regional_issuers(struct node *n); /* called by mesh_load_ca */
 void mesh_tick_regional_issuer(struct node *n);
 void mesh_write_regional_ca_status(struct mesh_call *c);
 /* Handles `confman mesh revoke --local` and `confman mesh renew --local`. */
-enum err mesh_revoke_or_renew_in_region(struct mesh_call *c);
+enum err mesh_handle_regional_ca_revoke_or_renew(struct mesh_call *c);
 
 /* ---- revoked.c: revocations that survive a conflict between regions ---- */
 
@@ -150,7 +150,7 @@ void mesh_denylist_add(struct node *n, struct span serial, struct txn *t);
 bool mesh_denylist_has(struct node *n, struct span serial);
 /* Adds the revoked serial numbers stored under KEYS_MESH_REVOKED to the revocation list of
  * `authority`, and returns how many were new. Also deletes expired entries from the store. */
-size_t mesh_denylist_adopt(struct node *n, struct authority *authority);
+size_t mesh_denylist_merge_into_ca_state(struct node *n, struct ca_state *authority);
 
 /* ---- issue.c ---- */
 

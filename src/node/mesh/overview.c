@@ -14,7 +14,8 @@ static void write_route(struct mesh_call *c, const struct mesh_traffic *t,
         jsonw_put_text(w, arena_text(&c->arena, route->headers[i].name), route->headers[i].value);
     jsonw_object_end(w);
     jsonw_put_array(w, "to");
-    for (const struct mesh_share *s = route->shares; s < route->shares + route->n_shares; s++) {
+    for (const struct mesh_weighted_target *s = route->shares; s < route->shares + route->n_shares;
+         s++) {
         struct mesh_pair subset = s->subset < 0 ? (struct mesh_pair){ 0 } : t->subsets[s->subset];
         jsonw_object(w);
         jsonw_put_text(w, "service", mesh_format_name("", s->to, &c->arena));
@@ -74,7 +75,7 @@ enum err mesh_explain_caller_access(struct mesh_call *c)
 {
     const struct mesh_rest_request *a = c->ask;
     const struct kv *kv = c->node->machine.kv;
-    struct mesh_callers callers;
+    struct mesh_caller_rules callers;
     struct mesh_traffic traffic;
     struct xds_source sources[MESH_LISTS];
     struct span method = a->method.len ? a->method : SPAN("GET"),
@@ -89,7 +90,7 @@ enum err mesh_explain_caller_access(struct mesh_call *c)
         int rule;
         jsonw_put_object(&c->w, k == MESH_ALLOW ? "allow" : "try");
         jsonw_put_bool(&c->w, "allowed",
-                       mesh_allows_call(&callers.lists[k], a->caller, method, path, &rule));
+                       mesh_rules_allow_request(&callers.lists[k], a->caller, method, path, &rule));
         if (sources[k].key.len) {
             jsonw_put_text(&c->w, "config", sources[k].key);
             jsonw_put_number(&c->w, "version", sources[k].version);
@@ -108,7 +109,7 @@ void mesh_append_service_settings(struct node *n, const struct mesh_name *of, bo
 {
     const struct mesh *m = n->state.mesh;
     struct mesh_traffic traffic;
-    struct mesh_callers callers;
+    struct mesh_caller_rules callers;
     struct xds_source source, sources[MESH_LISTS];
     struct jsonw w;
     xds_load_traffic_config(n->machine.kv, *of, &n->turn, &traffic, &source);
@@ -121,7 +122,7 @@ void mesh_append_service_settings(struct node *n, const struct mesh_name *of, bo
     jsonw_put_text(&w, "traffic", source.text);
     /* Omit the caller rules while this region lacks its copy of the configs. A missing config would
      * be read as allowing all callers. */
-    if (rules && region_check_configs_complete(n->machine.region) == ERR_OK) {
+    if (rules && region_require_complete_config_replica(n->machine.region) == ERR_OK) {
         xds_load_authorization_rules(n->machine.kv, *of, &n->turn, &callers, sources);
         source = sources[MESH_ALLOW];
         jsonw_put_text(&w, "callers",

@@ -32,7 +32,7 @@ static uint64_t table_hash(const struct node *n)
 
 /* Drops issuing certificates that no trusted root has signed. They could be forged, because below
  * cluster version 9 users other than root could write a region's CA record. */
-static void keep_signed_issuers(struct node *n, struct authority_region *r)
+static void keep_signed_issuers(struct node *n, struct ca_region_record *r)
 {
     struct x509_cert_info facts;
     size_t kept = 0;
@@ -46,9 +46,9 @@ static void keep_signed_issuers(struct node *n, struct authority_region *r)
 static void load_one(struct node *n, struct span name)
 {
     struct mesh *m = n->state.mesh;
-    struct authority_region *r = &m->regions.items[m->regions.n++];
+    struct ca_region_record *r = &m->regions.items[m->regions.n++];
     const struct kv_version *v = kv_get(n->machine.kv, key_of(n, name), 0);
-    *r = (struct authority_region){ .name = arena_copy(&m->memory, name) };
+    *r = (struct ca_region_record){ .name = arena_copy(&m->memory, name) };
     if (v && !ca_decode_region_record(arena_copy(&m->memory, kv_value(v)), r))
         slog(SLOG_ERROR, "the mesh's record of a region cannot be read", "region=%s",
              slog_quote(arena_text(&n->turn, name)));
@@ -61,7 +61,7 @@ void mesh_load_regional_issuers(struct node *n)
     const struct region_table *t = table_of(n);
     m->table = table_hash(n);
     m->regions =
-        (struct authority_regions){ .items = ARENA_ARRAY(&m->memory, struct authority_region,
+        (struct ca_region_records){ .items = ARENA_ARRAY(&m->memory, struct ca_region_record,
                                                          t ? t->n_regions + 1 : 1) };
     if (!t)
         return;
@@ -70,7 +70,7 @@ void mesh_load_regional_issuers(struct node *n)
     for (size_t i = 0; i < t->n_regions; i++)
         if (!span_equal(t->regions[i].name, self))
             load_one(n, t->regions[i].name);
-    ca_add_regional_trust(&m->authority, &m->regions, &m->memory, &m->trust);
+    ca_add_regional_issuers_to_trust_bundle(&m->authority, &m->regions, &m->memory, &m->trust);
 }
 
 /* ---- this region's record ---- */
@@ -80,16 +80,16 @@ struct region_update {
     struct arena *arena; /* zeroed when freed, because it holds private keys */
     /* A working copy of all regions' CA records. The update modifies only the first, which is this
      * region's. */
-    struct authority_regions all;
+    struct ca_region_records all;
     struct txn txn;
 };
 
-static struct authority_region *update_begin(struct region_update *u, struct node *n,
+static struct ca_region_record *update_begin(struct region_update *u, struct node *n,
                                              struct arena *arena)
 {
     const struct mesh *m = n->state.mesh;
     *u = (struct region_update){ n, arena, m->regions, { .arena = &n->turn } };
-    u->all.items = memcpy(ARENA_ARRAY(arena, struct authority_region, u->all.n), m->regions.items,
+    u->all.items = memcpy(ARENA_ARRAY(arena, struct ca_region_record, u->all.n), m->regions.items,
                           u->all.n * sizeof(*u->all.items));
     ca_prune_region_record(&m->authority, u->all.items);
     return u->all.items;
@@ -100,10 +100,10 @@ static struct authority_region *update_begin(struct region_update *u, struct nod
  * signed with `root_key`, or with the stored root keys if `root_key` is empty. */
 static enum err make_issuers(struct region_update *u, struct span root_key, size_t *made)
 {
-    const struct authority *a = &u->node->state.mesh->authority;
-    struct authority_region *own = u->all.items;
+    const struct ca_state *a = &u->node->state.mesh->authority;
+    struct ca_region_record *own = u->all.items;
     for (size_t i = 0; i < ca_signer_count(a); i++) {
-        struct authority_signer s = a->signers[i];
+        struct ca_signer s = a->signers[i];
         if (ca_find_regional_issuer(own, s.issuer) || (!root_key.len && !s.root_key.len))
             continue;
         enum err e = mesh_create_issuer(u->node, a->domain, own->name, root_key, u->arena, &s);
@@ -122,10 +122,10 @@ static enum err make_issuers(struct region_update *u, struct span root_key, size
 
 static enum err sign_lists(struct region_update *u)
 {
-    struct authority_region *own = u->all.items;
-    struct authority_serials serials =
+    struct ca_region_record *own = u->all.items;
+    struct ca_serial_list serials =
         ca_list_revoked_serials(&u->node->state.mesh->authority, &u->all, u->arena);
-    for (struct authority_issuer *i = own->issuers; i < own->issuers + own->n_issuers; i++) {
+    for (struct ca_regional_issuer *i = own->issuers; i < own->issuers + own->n_issuers; i++) {
         struct span key;
         if (i->revocations.len && serials.mark == own->serials_mark)
             continue;
@@ -146,7 +146,7 @@ static enum err update_end(struct region_update *u)
 {
     struct node *n = u->node;
     struct mesh *m = n->state.mesh;
-    struct authority_region *own = u->all.items;
+    struct ca_region_record *own = u->all.items;
     struct span key = key_of(n, own->name);
     const struct kv_version *v = kv_get(n->machine.kv, key, 0);
     struct buf b;
@@ -206,7 +206,7 @@ static enum err renew(struct mesh_call *c, struct region_update *u)
         "this region has its issuer already, or this is not the private key of the mesh's root");
 }
 
-enum err mesh_revoke_or_renew_in_region(struct mesh_call *c)
+enum err mesh_handle_regional_ca_revoke_or_renew(struct mesh_call *c)
 {
     struct node *n = c->node;
     struct region_update u;
@@ -216,10 +216,10 @@ enum err mesh_revoke_or_renew_in_region(struct mesh_call *c)
     if (!n->state.mesh->regions.n)
         return http_refuse(&c->detail, ERR_MESH_STATE,
                            "this cluster is not a region: leave out --local");
-    struct authority_region *own = update_begin(&u, n, &c->arena);
+    struct ca_region_record *own = update_begin(&u, n, &c->arena);
     if (c->ask->verb == MESH_RENEW)
         e = renew(c, &u);
-    else if (!ca_revoke_in_region(own, c->ask->serial))
+    else if (!ca_revoke_serial_in_region(own, c->ask->serial))
         e = http_refuse(
             &c->detail, ERR_MESH_STATE,
             "100 revocations wait for the home region already: bring it back, or move the home");
@@ -235,12 +235,12 @@ enum err mesh_revoke_or_renew_in_region(struct mesh_call *c)
 
 /* ---- status for /v1/mesh ---- */
 
-static const char *issuer_state(const struct authority *a, const struct authority_region *r,
+static const char *issuer_state(const struct ca_state *a, const struct ca_region_record *r,
                                 int64_t now_s)
 {
-    const struct authority_issuer *own = ca_find_regional_issuer(r, ca_active_signer(a)->issuer);
-    for (const struct authority_signer *s = a->signers;
-         r->stored && s < a->signers + ca_signer_count(a); s++)
+    const struct ca_regional_issuer *own = ca_find_regional_issuer(r, ca_active_signer(a)->issuer);
+    for (const struct ca_signer *s = a->signers; r->stored && s < a->signers + ca_signer_count(a);
+         s++)
         if (!s->root_key.len && !ca_find_regional_issuer(r, s->issuer) && s >= ca_active_signer(a))
             return "needs_root_key";
     if (!own)
@@ -252,7 +252,7 @@ void mesh_write_regional_ca_status(struct mesh_call *c)
 {
     const struct mesh *m = c->node->state.mesh;
     jsonw_put_array(&c->w, "regions");
-    for (const struct authority_region *r = m->regions.items; r < m->regions.items + m->regions.n;
+    for (const struct ca_region_record *r = m->regions.items; r < m->regions.items + m->regions.n;
          r++) {
         jsonw_object(&c->w);
         jsonw_put_text(&c->w, "region", r->name);

@@ -60,7 +60,7 @@ static void run(struct call_request *request)
     if (dates_the_ca(verb) && !replica_clock_is_trusted(c->node))
         e = ERR_CLOCK_UNTRUSTED;
     else if (verb < MESH_TRUST || verb == MESH_INIT || c->node->state.mesh->has_authority)
-        e = c->ask->local ? mesh_revoke_or_renew_in_region(c) : verbs[verb](c);
+        e = c->ask->local ? mesh_handle_regional_ca_revoke_or_renew(c) : verbs[verb](c);
     if (!c->waits && !c->call->ended)
         finish(c, e);
 }

@@ -30,7 +30,7 @@ bool mesh_denylist_has(struct node *n, struct span serial)
 
 struct adoption {
     struct node *node;
-    struct authority *authority;
+    struct ca_state *authority;
     struct txn expired;
     size_t added;
 };
@@ -42,7 +42,7 @@ static bool adopt_key(void *context, struct span key, const struct kv_version *v
     if (!span_starts(key, keys_prefix(KEYS_MESH_REVOKED)))
         return false;
     struct span serial = span_from(key, keys_prefix(KEYS_MESH_REVOKED).len);
-    if (ca_is_revoked(a->authority, serial))
+    if (ca_is_serial_revoked(a->authority, serial))
         return true;
     /* Keep a revocation even if it appears to have expired, because the clock may be wrong. Drop an
      * expired one only if the CA's revocation list is full. */
@@ -56,7 +56,7 @@ static bool adopt_key(void *context, struct span key, const struct kv_version *v
     return true;
 }
 
-size_t mesh_denylist_adopt(struct node *n, struct authority *authority)
+size_t mesh_denylist_merge_into_ca_state(struct node *n, struct ca_state *authority)
 {
     struct adoption a = { n, authority, { .arena = &n->turn }, 0 };
     kv_scan(n->machine.kv, keys_prefix(KEYS_MESH_REVOKED), 0, adopt_key, &a);

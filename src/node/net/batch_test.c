@@ -13,17 +13,18 @@ TEST(batch_counts_each_head_once_also_when_it_is_reused)
     struct http_request http = { .path = SPAN("/a"), .headers = &header, .header_count = 1 };
     const struct net_head head = { .http = &http };
     for (int round = 0; round < 2; round++) {
-        struct batch *b = batch_get_or_create(&batches);
+        struct batch *b = net_batch_get_or_create(&batches);
         EXPECT(batch_flow_control_cost(b) == 0);
         http.path = SPAN("/a");
-        const struct net_head *first = batch_copy_request_head(b, &head);
+        const struct net_head *first = net_batch_copy_request_head(b, &head);
         size_t one = batch_flow_control_cost(b);
-        EXPECT(one >= sizeof(value) && batch_copy_request_head(b, &head) == first &&
+        EXPECT(one >= sizeof(value) && net_batch_copy_request_head(b, &head) == first &&
                batch_flow_control_cost(b) == one);
         http.path = SPAN("/b");
-        EXPECT(batch_copy_request_head(b, &head) != first && batch_flow_control_cost(b) == 2 * one);
+        EXPECT(net_batch_copy_request_head(b, &head) != first &&
+               batch_flow_control_cost(b) == 2 * one);
         batches.open = NULL;
-        batch_recycle(&batches, b);
+        net_batch_recycle(&batches, b);
     }
-    batches_close(&batches);
+    net_batches_close(&batches);
 }

@@ -6,7 +6,7 @@ static struct record *queue_with_headers(struct net_conn *c, enum order_kind kin
                                          const struct http_header *headers, size_t n)
 {
     struct record *r = net_thread_add_command(c, kind);
-    r->headers = batch_copy_headers(c->thread->batches.open, headers, n);
+    r->headers = net_batch_copy_headers(c->thread->batches.open, headers, n);
     r->n_headers = n;
     return r;
 }
@@ -18,7 +18,7 @@ void net_send_http1_response(struct net_conn *c, int status, const struct http_h
     if (!t) {
         struct record *r = queue_with_headers(c, ORDER_ANSWER, headers, n);
         r->number = status;
-        r->data = batch_copy_span(c->thread->batches.open, body);
+        r->data = net_batch_copy_span(c->thread->batches.open, body);
         r->flag = keep;
         return;
     }
@@ -43,15 +43,15 @@ void net_begin_websocket(struct net_conn *c, struct span accept, const struct ws
     c->websocket = true;
     if (c->transport) {
         buf_span(transport_get_output_buffer(c->transport), accept);
-        protocol_begin_websocket(c->transport, limits);
+        transport_begin_websocket(c->transport, limits);
         return;
     }
     struct record *r = net_thread_add_command(c, ORDER_BEGIN_WEBSOCKET);
-    r->data = batch_copy_span(c->thread->batches.open, accept);
+    r->data = net_batch_copy_span(c->thread->batches.open, accept);
     r->limits = limits;
 }
 
-void net_free_upgrade_request(struct net_conn *c)
+void net_free_websocket_upgrade_request(struct net_conn *c)
 {
     if (!c->transport) {
         net_thread_add_command(c, ORDER_FORGET_REQUEST);
@@ -105,7 +105,7 @@ size_t net_conn_unsent_bytes(const struct net_conn *c)
     return c->transport ? transport_unsent_bytes(c->transport) : (size_t)(c->written - c->taken);
 }
 
-void net_request_drain_event(struct net_conn *c)
+void net_notify_when_output_drained(struct net_conn *c)
 {
     c->awaits_drain = true;
     if (c->transport) {

@@ -12,7 +12,7 @@ static struct net_preparsed *pop_preparsed(struct net_thread *t, struct batch *b
     struct net_preparsed *p = preparsed_list_pop(&b->preparsed);
     CHECK(p);
     if (p->next)
-        preparsed_prefetch(p->next);
+        preparsed_request_prefetch_into_cpu_cache(p->next);
     p->thread = t;
     t->net->preparsed_bytes += p->counted;
     t->net->preparsed_count++;
@@ -21,7 +21,7 @@ static struct net_preparsed *pop_preparsed(struct net_thread *t, struct batch *b
 
 /* The pre-parsed request is handed back to its network thread with the next batch of commands. The
  * periodic tick sends a batch at least once a second. */
-void net_preparsed_release(struct net_preparsed *p)
+void net_release_preparsed_request(struct net_preparsed *p)
 {
     struct net *net = p->thread->net;
     net->preparsed_bytes -= p->counted;
@@ -166,7 +166,7 @@ static void dispatch_event(struct net_thread *t, struct batch *b, const struct r
     if (c)
         c->far = r->far;
     if (preparsed && c->dropped)
-        net_preparsed_release(preparsed);
+        net_release_preparsed_request(preparsed);
     switch ((enum event_kind)r->kind) {
     case EVENT_RECALLED:
         t->recalls--;
@@ -230,7 +230,7 @@ static void on_mail(void *context)
         }
         mailbox_pop(from);
         t->credit += batch_flow_control_cost(b);
-        batch_recycle(&t->batches, b);
+        net_batch_recycle(&t->batches, b);
         if (!loop_left(t->net->options.loop))
             return;
     }
@@ -238,12 +238,12 @@ static void on_mail(void *context)
 
 static void post_commands(struct net_thread *t)
 {
-    batch_get_or_create(&t->batches)->credit = t->credit;
+    net_batch_get_or_create(&t->batches)->credit = t->credit;
     t->batches.open->preparsed = t->spent;
     t->credit = 0;
     t->spent = (struct preparsed_list){ 0 };
     atomic_fetch_add(&t->far->unobeyed, batch_bytes(t->batches.open));
-    batch_post(&t->batches, runner_inbox(t->runner));
+    net_batch_post_to_mailbox(&t->batches, runner_inbox(t->runner));
 }
 
 void net_thread_flush_commands(struct net_thread *t)
@@ -283,7 +283,7 @@ void net_thread_start(struct net_thread *t, struct net *net, int handshakers)
 void net_thread_abort_all_conns(struct net_thread *t)
 {
     /* The network thread ignores all commands after ORDER_END. */
-    batch_add_record(batch_get_or_create(&t->batches), ORDER_END);
+    batch_add_record(net_batch_get_or_create(&t->batches), ORDER_END);
     while (t->conns)
         on_gone(t, t->conns);
 }
@@ -295,10 +295,10 @@ void net_thread_join(struct net_thread *t)
     runner_join_thread(t->runner);
     for (struct batch *b; (b = (struct batch *)mailbox_peek(from)) != NULL;) {
         mailbox_pop(from);
-        batch_recycle(&t->batches, b);
+        net_batch_recycle(&t->batches, b);
     }
     runner_close(t->runner);
-    batches_close(&t->batches);
+    net_batches_close(&t->batches);
     VEC_CLOSE(&t->finished, t->net->options.alloc);
 }
 

@@ -2,9 +2,9 @@
  * net_is_deferred_encoding_done returns true. */
 #include "node/net/net_thread.h"
 
-struct arena *net_deferred_arena(struct net_conn *c)
+struct arena *net_get_deferred_response_arena(struct net_conn *c)
 {
-    return &batch_get_or_create(&c->thread->batches)->arena;
+    return &net_batch_get_or_create(&c->thread->batches)->arena;
 }
 
 static struct record *queue_deferred(struct net_conn *c, enum order_kind kind,
@@ -33,7 +33,7 @@ void net_send_deferred_http1_response(struct net_conn *c, int status,
                                       const struct deferred *body, bool keep)
 {
     struct record *r = queue_deferred(c, ORDER_ANSWER, body);
-    r->headers = batch_copy_headers(c->thread->batches.open, headers, n);
+    r->headers = net_batch_copy_headers(c->thread->batches.open, headers, n);
     r->n_headers = n;
     r->number = status;
     r->flag = keep;
@@ -63,7 +63,7 @@ bool net_is_deferred_encoding_done(struct net *net)
     for (int i = 0; i < net->n_threads && !net->ended; i++) {
         struct net_thread *t = &net->threads[i];
         if (t->lent) {
-            batch_add_record(batch_get_or_create(&t->batches), ORDER_RECALL);
+            batch_add_record(net_batch_get_or_create(&t->batches), ORDER_RECALL);
             t->lent = false;
             t->recalls++;
         }

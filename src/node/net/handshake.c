@@ -40,14 +40,14 @@ static void handshake_done(struct job *job)
     mem_free(h->alloc, h, sizeof(*h));
 }
 
-void handshake_open_threads(struct net_loop *l)
+void tls_handshake_open_thread_pool(struct net_loop *l)
 {
     int wanted = l->handshakers_wanted < 1 ? 1 : l->handshakers_wanted;
     size_t threads = wanted < HANDSHAKE_THREADS_MAX ? (size_t)wanted : HANDSHAKE_THREADS_MAX;
     l->handshakers = thread_pool_open(l->alloc, l->loop, "confman-tls", THREAD_NORMAL, threads);
 }
 
-void handshake_submit_input(struct transport *t, struct span in)
+void tls_handshake_submit_input(struct transport *t, struct span in)
 {
     struct net_loop *l = t->on;
     CHECK(!t->handshake); /* two threads must not work on one TLS session */
@@ -65,12 +65,12 @@ void handshake_submit_input(struct transport *t, struct span in)
     thread_submit(l->handshakers, &h->job);
 }
 
-void handshake_abandon(struct transport *t)
+void tls_handshake_abandon(struct transport *t)
 {
     t->handshake->transport = NULL;
 }
 
-void handshake_stop_threads(struct net_loop *l)
+void tls_handshake_stop_thread_pool(struct net_loop *l)
 {
     thread_drain(l->handshakers);
     thread_close(l->handshakers);

@@ -3,7 +3,7 @@
 #include "base/check.h"
 #include "node/net/net_thread.h"
 
-void io_thread_open(struct far *f, struct runner *runner, struct loop *loop)
+void io_thread_open(struct io_thread *f, struct runner *runner, struct loop *loop)
 {
     alloc_heap(&f->heap);
     pool_open(&f->pool, &f->heap);
@@ -21,7 +21,7 @@ void io_thread_open(struct far *f, struct runner *runner, struct loop *loop)
 
 /* ---- commands from the core ---- */
 
-static void adopt_conn(struct far *f, const struct record *r)
+static void adopt_conn(struct io_thread *f, const struct record *r)
 {
     struct io_thread_conn *c = mem_alloc(&f->heap, sizeof(*c));
     *c = (struct io_thread_conn){ .core = r->conn, .far = f, .next = f->conns, .link = &f->conns };
@@ -46,7 +46,7 @@ static struct span bytes_of(const struct batch *b, const struct record *r)
     return span_of(b->bytes.data + r->number, r->data.len);
 }
 
-static void write_deferred(struct far *f, const struct deferred *d, struct buf *out)
+static void write_deferred(struct io_thread *f, const struct deferred *d, struct buf *out)
 {
     d->write(d, &f->scratch, out);
     arena_reset(&f->scratch);
@@ -120,7 +120,7 @@ static void run_conn_command(const struct batch *b, const struct record *r)
     } else if (r->kind == ORDER_BEGIN_WEBSOCKET) {
         net_begin_websocket(c, r->data, r->limits);
     } else if (r->kind == ORDER_FORGET_REQUEST) {
-        net_free_upgrade_request(c);
+        net_free_websocket_upgrade_request(c);
     } else if (r->kind == ORDER_END_TEXTS) {
         net_end_chunked_or_websocket(c, r->flag);
     } else if (r->kind == ORDER_AWAIT_DRAIN) {
@@ -134,14 +134,14 @@ static void run_conn_command(const struct batch *b, const struct record *r)
     }
 }
 
-static void on_tick(struct far *f)
+static void on_tick(struct io_thread *f)
 {
     transports_check_timeouts(&f->on);
     pool_trim(&f->pool);
     preparsed_list_free(&f->spares);
 }
 
-static void run_command(struct far *f, const struct batch *b, const struct record *r)
+static void run_command(struct io_thread *f, const struct batch *b, const struct record *r)
 {
     if (r->kind == ORDER_ADOPT)
         adopt_conn(f, r);
@@ -152,7 +152,7 @@ static void run_command(struct far *f, const struct batch *b, const struct recor
     else if (r->kind == ORDER_END)
         f->ending = true;
     else if (r->kind == ORDER_RECALL)
-        batch_add_record(batch_get_or_create(&f->batches), EVENT_RECALLED);
+        batch_add_record(net_batch_get_or_create(&f->batches), EVENT_RECALLED);
     else if (r->kind == ORDER_RELEASE)
         release_conn(r->far);
     else if (r->kind == ORDER_SECRET)
@@ -166,7 +166,7 @@ static void run_command(struct far *f, const struct batch *b, const struct recor
         run_conn_command(b, r);
 }
 
-static void publish_memory_use(struct far *f)
+static void publish_memory_use(struct io_thread *f)
 {
     size_t before = atomic_load_explicit(&f->used, memory_order_relaxed);
     size_t all = atomic_load_explicit(&f->net->all_used, memory_order_relaxed);
@@ -174,7 +174,7 @@ static void publish_memory_use(struct far *f)
     f->all_used = (all > before ? all - before : 0) + f->heap.used;
 }
 
-static void run_commands(struct far *f)
+static void run_commands(struct io_thread *f)
 {
     struct mailbox *from = runner_inbox(f->runner);
     for (struct batch *b; (b = (struct batch *)mailbox_peek(from)) != NULL;) {
@@ -190,13 +190,13 @@ static void run_commands(struct far *f)
         publish_memory_use(f);
         atomic_fetch_sub(&f->unobeyed, batch_bytes(b));
         mailbox_pop(from);
-        batch_recycle(&f->batches, b);
+        net_batch_recycle(&f->batches, b);
     }
 }
 
 /* ---- the loop ---- */
 
-static void post_events(struct far *f)
+static void post_events(struct io_thread *f)
 {
     if (!f->batches.open)
         return;
@@ -204,23 +204,23 @@ static void post_events(struct far *f)
     f->unheard += batch_flow_control_cost(f->batches.open);
     if (read_on && f->unheard > NET_BACKLOG_BYTES_MAX)
         atomic_fetch_add(&f->pauses, 1);
-    batch_post(&f->batches, runner_outbox(f->runner));
+    net_batch_post_to_mailbox(&f->batches, runner_outbox(f->runner));
 }
 
-static void shut_down(struct far *f)
+static void shut_down(struct io_thread *f)
 {
     transports_abort_all(&f->on);
     while (f->conns)
         release_conn(f->conns);
     transports_close(&f->on);
-    batches_close(&f->batches);
+    net_batches_close(&f->batches);
     preparsed_list_free(&f->spares);
     arena_close(&f->scratch);
     pool_close(&f->pool);
     CHECK(f->heap.used == 0);
 }
 
-static bool exchange(struct far *f)
+static bool exchange(struct io_thread *f)
 {
     post_events(f); /* lets the core start on the input right away */
     run_commands(f);
@@ -232,7 +232,7 @@ static bool exchange(struct far *f)
     return more;
 }
 
-enum runner_next io_thread_iterate(struct far *f)
+enum runner_next io_thread_iterate(struct io_thread *f)
 {
     bool more = exchange(f);
     while (!f->ending && f->unheard > NET_BACKLOG_BYTES_MAX && runner_wait_for_message(f->runner))

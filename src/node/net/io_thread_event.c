@@ -4,7 +4,7 @@
 
 static struct batch *batch_of(struct net_conn *local)
 {
-    return batch_get_or_create(&((struct io_thread_conn *)local)->far->batches);
+    return net_batch_get_or_create(&((struct io_thread_conn *)local)->far->batches);
 }
 
 /* Pre-parses a REST request into the batch. One read can hold thousands of requests, so those
@@ -43,12 +43,12 @@ static void on_secured(struct net_conn *c, bool mesh, struct span peer)
 {
     struct record *r = add_event(c, EVENT_SECURED);
     r->flag = mesh;
-    r->data = batch_copy_span(batch_of(c), peer);
+    r->data = net_batch_copy_span(batch_of(c), peer);
 }
 
 static void on_refused(struct net_conn *c, const char *why)
 {
-    add_event(c, EVENT_REFUSED)->data = span_text(batch_copy_string(batch_of(c), why));
+    add_event(c, EVENT_REFUSED)->data = span_text(net_batch_copy_string(batch_of(c), why));
 }
 
 static void on_oversized(struct net_conn *c, const struct http_request *head,
@@ -59,7 +59,7 @@ static void on_oversized(struct net_conn *c, const struct http_request *head,
     struct http_request *copy = ARENA_NEW(&b->arena, struct http_request);
     *copy = http_request_copy(head, &b->arena, &b->copied);
     r->request = copy;
-    r->data = batch_copy_span(b, request_id);
+    r->data = net_batch_copy_span(b, request_id);
 }
 
 /* The request's spans are not copied. The parser keeps them until the core has answered or released
@@ -84,7 +84,7 @@ static void on_input_over(struct net_conn *c)
 
 static void on_text(struct net_conn *c, struct span text)
 {
-    add_event(c, EVENT_TEXT)->data = batch_copy_span(batch_of(c), text);
+    add_event(c, EVENT_TEXT)->data = net_batch_copy_span(batch_of(c), text);
 }
 
 static void on_gone(struct net_conn *c)
@@ -108,12 +108,12 @@ static void on_head(struct net_stream *s, const struct net_head *head)
      * batch. */
     s->reader.keeps_gzip = true;
     ((struct io_thread_stream *)s)->method = head->method;
-    add_stream_event(s, EVENT_HEAD)->head = batch_copy_request_head(batch_of(s->conn), head);
+    add_stream_event(s, EVENT_HEAD)->head = net_batch_copy_request_head(batch_of(s->conn), head);
 }
 
 static void on_data(struct net_stream *s, struct span data)
 {
-    add_stream_event(s, EVENT_DATA)->data = batch_copy_span(batch_of(s->conn), data);
+    add_stream_event(s, EVENT_DATA)->data = net_batch_copy_span(batch_of(s->conn), data);
 }
 
 /* A message that cannot be decoded is passed on raw, and the core rejects it. */
@@ -122,7 +122,7 @@ static void on_message(struct net_stream *s, struct span message, struct request
     const struct grpc_method *method = ((struct io_thread_stream *)s)->method;
     struct batch *b = batch_of(s->conn);
     struct record *r = add_stream_event(s, EVENT_MESSAGE);
-    r->data = batch_copy_span(b, message);
+    r->data = net_batch_copy_span(b, message);
     r->flag = s->reader.gzip;
     if (r->flag || method->api != GRPC_ETCD || method->kind == GRPC_REFLECTION)
         return;

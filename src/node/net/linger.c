@@ -49,7 +49,7 @@ static void on_ready(void *context, int fd, int events)
         finish_linger(l);
 }
 
-void linger_start(struct net_loop *on, int fd)
+void lingering_socket_add(struct net_loop *on, int fd)
 {
     if (!tcp_end(fd)) {
         socket_close(on, fd);
@@ -66,7 +66,7 @@ void linger_start(struct net_loop *on, int fd)
     loop_watch_patient(on->loop, fd, LOOP_READ, on_ready, l);
 }
 
-void linger_check_timeouts(struct net_loop *on)
+void lingering_sockets_check_timeouts(struct net_loop *on)
 {
     int64_t now = loop_now_ms(on->loop);
     for (struct lingering *l = on->lingering, *next; l; l = next) {
@@ -76,7 +76,7 @@ void linger_check_timeouts(struct net_loop *on)
     }
 }
 
-void linger_close_all(struct net_loop *on)
+void lingering_sockets_close_all(struct net_loop *on)
 {
     while (on->lingering) {
         int fd = on->lingering->fd, reads = 0;

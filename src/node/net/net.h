@@ -62,7 +62,7 @@ struct net_head {
 };
 
 /* A complete REST request that a network thread has already parsed. The caller may use and change
- * the first four fields, and owns the struct until net_preparsed_release. */
+ * the first four fields, and owns the struct until net_release_preparsed_request. */
 struct net_preparsed {
     struct http_request http;
     /* This field, `detail` and `rest` hold the results of parsing the request with
@@ -76,7 +76,7 @@ struct net_preparsed {
     struct alloc heap;
     struct arena arena;
 };
-void net_preparsed_release(struct net_preparsed *p); /* may be called after net_shut_down */
+void net_release_preparsed_request(struct net_preparsed *p); /* may be called after net_shut_down */
 
 /* Callbacks for network events. Spans are valid only during the call unless noted otherwise. */
 struct net_events {
@@ -95,7 +95,7 @@ struct net_events {
     void (*input_over)(struct net_conn *c);             /* HTTP/1.1: the peer has half-closed */
     void (*text)(struct net_conn *c, struct span text); /* a WebSocket message */
     void (*drained)(
-        struct net_conn *c); /* all output is sent, as net_request_drain_event requested */
+        struct net_conn *c); /* all output is sent, as net_notify_when_output_drained requested */
     /* Called last for a connection, after the `closed` callback of all its streams. The descriptor
      * and the current request stay valid until net_release_conn. */
     void (*gone)(struct net_conn *c);
@@ -173,7 +173,7 @@ void net_send_http1_response(struct net_conn *c, int status, const struct http_h
 void net_begin_chunked_response(struct net_conn *c, const struct http_header *headers, size_t n);
 void net_begin_websocket(struct net_conn *c, struct span accept, const struct ws_limits *limits);
 /* Frees the HTTP request that was upgraded to a WebSocket. */
-void net_free_upgrade_request(struct net_conn *c);
+void net_free_websocket_upgrade_request(struct net_conn *c);
 /* Sends the concatenation of head and tail, as HTTP chunks or as one WebSocket message. */
 void net_send_chunk_or_ws_message(struct net_conn *c, struct span head, struct span tail);
 /* Ends a chunked response, or sends a WebSocket close frame ("going away" if shutting_down is
@@ -182,7 +182,7 @@ void net_end_chunked_or_websocket(struct net_conn *c, bool shutting_down);
 
 size_t net_conn_unsent_bytes(const struct net_conn *c); /* bytes not yet written to the socket */
 /* Requests a call of the `drained` callback once all output so far is sent. */
-void net_request_drain_event(struct net_conn *c);
+void net_notify_when_output_drained(struct net_conn *c);
 /* Marks the connection as carrying a secret. Shared buffers are wiped at the end of the loop
  * iteration, and its own buffers whenever they are released. */
 void net_mark_sensitive(struct net_conn *c);
@@ -193,13 +193,13 @@ void net_release_conn(struct net_conn *c);
 
 /* ---- deferred.c: responses that a connection's network thread encodes ----
  *
- * Allocate the struct deferred, and the data that it points to, from net_deferred_arena. It may
- * also point to other memory that the caller leaves unchanged until net_is_deferred_encoding_done
- * returns true. */
+ * Allocate the struct deferred, and the data that it points to, from
+ * net_get_deferred_response_arena. It may also point to other memory that the caller leaves
+ * unchanged until net_is_deferred_encoding_done returns true. */
 
 /* Returns the arena for responses that a network thread will encode (deferred responses). It is
  * valid for this loop iteration. The connection must belong to a network thread. */
-struct arena *net_deferred_arena(struct net_conn *c);
+struct arena *net_get_deferred_response_arena(struct net_conn *c);
 void net_send_deferred_http1_response(struct net_conn *c, int status,
                                       const struct http_header *headers, size_t n,
                                       const struct deferred *body, bool keep_open);

@@ -143,12 +143,12 @@ static inline struct buf *transport_get_output_buffer(struct transport *t)
 
 /* ---- protocol.c ---- */
 
-void protocol_parse_input(struct transport *t, struct span in);
+void transport_parse_input(struct transport *t, struct span in);
 /* Parses pipelined input that was buffered until the previous request was answered. */
-void protocol_parse_buffered_input(struct transport *t);
-void protocol_reset_keepalive(struct transport *t); /* restarts the keepalive timeout */
-void protocol_refuse_http1(struct transport *t, enum err e);
-void protocol_begin_websocket(struct transport *t, const struct ws_limits *limits);
+void transport_parse_buffered_input(struct transport *t);
+void transport_reset_keepalive(struct transport *t); /* restarts the keepalive timeout */
+void transport_refuse_http1(struct transport *t, enum err e);
+void transport_begin_websocket(struct transport *t, const struct ws_limits *limits);
 
 /* ---- timeout.c ---- */
 
@@ -158,14 +158,14 @@ void transports_check_timeouts(struct net_loop *l);
 
 /* Passes the bytes and the TLS state to a handshake thread, which returns the result through
  * transport_on_handshake_step. */
-void handshake_submit_input(struct transport *t, struct span in);
-void handshake_abandon(struct transport *t); /* the TLS state is freed when the job returns */
-void handshake_open_threads(struct net_loop *l);
-void handshake_stop_threads(struct net_loop *l);
+void tls_handshake_submit_input(struct transport *t, struct span in);
+void tls_handshake_abandon(struct transport *t); /* the TLS state is freed when the job returns */
+void tls_handshake_open_thread_pool(struct net_loop *l);
+void tls_handshake_stop_thread_pool(struct net_loop *l);
 
 /* ---- linger.c ---- */
 
-void linger_start(struct net_loop *l, int fd);
-void linger_check_timeouts(struct net_loop *l);
-void linger_close_all(struct net_loop *l);
+void lingering_socket_add(struct net_loop *l, int fd);
+void lingering_sockets_check_timeouts(struct net_loop *l);
+void lingering_sockets_close_all(struct net_loop *l);
 void socket_close(struct net_loop *l, int fd); /* closes without lingering */

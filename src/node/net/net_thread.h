@@ -104,7 +104,7 @@ struct record {
 };
 
 struct batch {
-    struct letter letter;
+    struct mailbox_message letter;
     struct alloc heap;
     struct arena arena;
     struct buf bytes;
@@ -133,10 +133,10 @@ struct batches {
 };
 
 struct batch *
-batch_get_or_create(struct batches *b); /* returns the open batch, creating it if needed */
-void batch_post(struct batches *b, struct mailbox *to);
-void batch_recycle(struct batches *b, struct batch *spent);
-void batches_close(struct batches *b);
+net_batch_get_or_create(struct batches *b); /* returns the open batch, creating it if needed */
+void net_batch_post_to_mailbox(struct batches *b, struct mailbox *to);
+void net_batch_recycle(struct batches *b, struct batch *spent);
+void net_batches_close(struct batches *b);
 
 /* Appends a record. The pointer is valid until the next one is added. */
 static inline struct record *batch_add_record(struct batch *b, unsigned kind)
@@ -157,14 +157,14 @@ static inline size_t batch_bytes(const struct batch *b)
     return b ? b->bytes.len + b->copied : 0;
 }
 
-struct span batch_copy_span(struct batch *b, struct span s);
-const char *batch_copy_string(struct batch *b, const char *text);
-const struct http_header *batch_copy_headers(struct batch *b, const struct http_header *headers,
-                                             size_t n);
-const struct net_head *batch_copy_request_head(struct batch *b, const struct net_head *head);
+struct span net_batch_copy_span(struct batch *b, struct span s);
+const char *net_batch_copy_string(struct batch *b, const char *text);
+const struct http_header *net_batch_copy_headers(struct batch *b, const struct http_header *headers,
+                                                 size_t n);
+const struct net_head *net_batch_copy_request_head(struct batch *b, const struct net_head *head);
 
 /* The state of a network thread. The core accesses only its atomic fields. */
-struct far {
+struct io_thread {
     struct net_loop on; /* must be first, so that a transport can find its thread */
     struct net *net;
     struct runner *runner;
@@ -186,7 +186,7 @@ struct far {
 /* The core thread's state for one network thread. */
 struct net_thread {
     struct net *net;
-    struct far *far;
+    struct io_thread *far;
     struct runner *runner;
     struct batches batches;
     struct net_conn *conns;
@@ -234,7 +234,7 @@ void net_thread_finish_stream(struct net_stream *s); /* called when the response
 
 static inline struct record *net_thread_add_command(struct net_conn *c, enum order_kind kind)
 {
-    struct record *r = batch_add_record(batch_get_or_create(&c->thread->batches), kind);
+    struct record *r = batch_add_record(net_batch_get_or_create(&c->thread->batches), kind);
     r->far = c->far;
     return r;
 }
@@ -243,7 +243,7 @@ static inline struct record *net_thread_add_command(struct net_conn *c, enum ord
 static inline struct record *net_thread_match_last_command(struct net_stream *s,
                                                            enum order_kind kind)
 {
-    struct batch *b = batch_get_or_create(&s->conn->thread->batches);
+    struct batch *b = net_batch_get_or_create(&s->conn->thread->batches);
     struct record *r = b->records.n ? &b->records.items[b->records.n - 1] : NULL;
     return r && r->kind == kind && r->stream == s->id && r->far == s->conn->far ? r : NULL;
 }
@@ -261,15 +261,15 @@ struct io_thread_stream {
 struct io_thread_conn {
     struct net_conn local; /* must be first, so that a cast recovers this struct */
     struct net_conn *core;
-    struct far *far;
+    struct io_thread *far;
     struct io_thread_conn *next, **link;
     struct io_thread_stream *unreported;
     bool gone;
 };
 
 extern const struct net_events io_thread_events;
-void io_thread_open(struct far *f, struct runner *runner, struct loop *loop);
-enum runner_next io_thread_iterate(struct far *f);
+void io_thread_open(struct io_thread *f, struct runner *runner, struct loop *loop);
+enum runner_next io_thread_iterate(struct io_thread *f);
 void io_thread_add_written_bytes(struct io_thread_stream *s, size_t bytes);
 void io_thread_report_sent_bytes(
     struct net_conn *local); /* reports to the core how many bytes have been sent */

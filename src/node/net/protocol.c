@@ -9,7 +9,7 @@
 static const struct span preface = { (const uint8_t *)"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", 24 };
 
 /* Once we have sent a WebSocket close frame, other input does not extend the timeout. */
-void protocol_reset_keepalive(struct transport *t)
+void transport_reset_keepalive(struct transport *t)
 {
     if (t->ws && ws_ending(t->ws))
         return;
@@ -19,7 +19,7 @@ void protocol_reset_keepalive(struct transport *t)
 
 /* ---- HTTP/1.1 ---- */
 
-void protocol_refuse_http1(struct transport *t, enum err e)
+void transport_refuse_http1(struct transport *t, enum err e)
 {
     struct net_loop *l = t->on;
     struct net_date_header date = { 0 };
@@ -48,7 +48,7 @@ static void feed_http1(struct transport *t, struct span *in)
         enum err e = http1_feed(t->http1, *in, &used);
         *in = span_from(*in, used);
         if (e != ERR_OK) {
-            protocol_refuse_http1(t, e);
+            transport_refuse_http1(t, e);
             return;
         }
         if (http1_wants_continue(t->http1))
@@ -70,7 +70,7 @@ static void on_text(void *context, struct span text)
     t->on->events->text(t->conn, text);
 }
 
-void protocol_begin_websocket(struct transport *t, const struct ws_limits *limits)
+void transport_begin_websocket(struct transport *t, const struct ws_limits *limits)
 {
     t->ws = ws_open(t->on->alloc, limits, on_text, t);
     t->protocol = PROTOCOL_WEBSOCKET;
@@ -82,7 +82,7 @@ void protocol_begin_websocket(struct transport *t, const struct ws_limits *limit
 
 static void feed_ws(struct transport *t, struct span *in)
 {
-    protocol_reset_keepalive(t);
+    transport_reset_keepalive(t);
     enum err e = ws_feed(t->ws, *in, transport_get_output_buffer(t));
     *in = SPAN_NONE;
     if (e != ERR_OK || ws_done(t->ws))
@@ -151,7 +151,7 @@ static const struct h2_events h2_events = {
 
 static void feed_h2(struct transport *t, struct span *in)
 {
-    protocol_reset_keepalive(t);
+    transport_reset_keepalive(t);
     h2_clock(t->h2, t->since_ms);
     enum err e = h2_feed(t->h2, *in);
     *in = SPAN_NONE;
@@ -200,7 +200,7 @@ static void feed_once(struct transport *t, struct span *in)
 }
 
 /* Input that cannot be parsed yet, such as a pipelined HTTP/1.1 request, is buffered. */
-void protocol_parse_input(struct transport *t, struct span in)
+void transport_parse_input(struct transport *t, struct span in)
 {
     if (t->in.len) {
         buf_span(&t->in, in);
@@ -226,12 +226,12 @@ void protocol_parse_input(struct transport *t, struct span in)
         transport_mark_dirty(t);
 }
 
-void protocol_parse_buffered_input(struct transport *t)
+void transport_parse_buffered_input(struct transport *t)
 {
     size_t waits = t->in.len;
     if (t->closing || t->gone)
         return;
-    protocol_parse_input(t, SPAN_NONE);
+    transport_parse_input(t, SPAN_NONE);
     if (t->in.len != waits)
         t->on->again = true; /* the parsed request may have queued work for the next iteration */
 }

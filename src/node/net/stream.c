@@ -12,7 +12,7 @@ static struct record *add_command(struct net_stream *s, enum order_kind kind)
 
 static struct batch *batch_of(const struct net_stream *s)
 {
-    return batch_get_or_create(&s->conn->thread->batches);
+    return net_batch_get_or_create(&s->conn->thread->batches);
 }
 
 static void finish(struct net_stream *s)
@@ -46,7 +46,7 @@ void net_stream_send_headers(struct net_stream *s, const struct http_header *hea
         transport_mark_dirty(s->conn->transport);
     } else {
         struct record *r = add_command(s, ORDER_RESPOND);
-        r->headers = batch_copy_headers(batch_of(s), headers, n);
+        r->headers = net_batch_copy_headers(batch_of(s), headers, n);
         r->n_headers = n;
         r->flag = end;
     }
@@ -136,8 +136,8 @@ void net_grpc_finish(struct net_stream *s, const struct net_status *status)
         struct batch *b = batch_of(s);
         struct net_status *copy = arena_alloc(&b->arena, sizeof(*copy));
         *copy = *status;
-        copy->text = batch_copy_string(b, status->text);
-        copy->more = batch_copy_headers(b, status->more, status->n_more);
+        copy->text = net_batch_copy_string(b, status->text);
+        copy->more = net_batch_copy_headers(b, status->more, status->n_more);
         add_command(s, ORDER_GRPC_FINISH)->status = copy;
     }
     finish(s);

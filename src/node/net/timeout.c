@@ -5,7 +5,7 @@ static void time_out(struct transport *t)
 {
     net_counter_add(t->on, NET_TIMED_OUT, 1);
     if (t->protocol == PROTOCOL_HTTP1 && !http1_idle(t->http1))
-        protocol_refuse_http1(t, ERR_HEAD_LATE);
+        transport_refuse_http1(t, ERR_HEAD_LATE);
     else
         t->closing = true;
     transport_mark_dirty(t);
@@ -86,7 +86,7 @@ static void check_timeouts(struct transport *t, int64_t now)
 void transports_check_timeouts(struct net_loop *l)
 {
     int64_t now = loop_now_ms(l->loop);
-    linger_check_timeouts(l);
+    lingering_sockets_check_timeouts(l);
     for (struct transport *t = l->transports; t; t = t->next)
         if (!t->gone)
             check_timeouts(t, now);

@@ -63,7 +63,7 @@ void transport_free(struct transport *t)
     struct net_loop *l = t->on;
     CHECK(t->gone && !t->h2);
     if (t->said_all && !t->heard_all)
-        linger_start(l, t->fd);
+        lingering_socket_add(l, t->fd);
     else
         socket_close(l, t->fd);
     if (t->http1)
@@ -71,7 +71,7 @@ void transport_free(struct transport *t)
     if (t->ws)
         ws_close(t->ws);
     if (t->handshake)
-        handshake_abandon(t);
+        tls_handshake_abandon(t);
     else if (t->tls)
         tls_close(t->tls);
     buf_close(&t->in);
@@ -129,7 +129,7 @@ static void on_decrypted(struct transport *t, enum err e, struct span clear, boo
     if (t->gone)
         return;
     if (t->secured && clear.len)
-        protocol_parse_input(t, clear);
+        transport_parse_input(t, clear);
     if (e != ERR_OK && !t->secured)
         t->on->events->refused(t->conn, tls_why(t->tls));
     if (e != ERR_OK)
@@ -152,7 +152,7 @@ static void feed_tls(struct transport *t, struct span in)
     struct buf clear;
     bool ended;
     if (!t->secured) {
-        handshake_submit_input(t, in);
+        tls_handshake_submit_input(t, in);
         transport_mark_dirty(t);
         return;
     }
@@ -195,7 +195,7 @@ static void read_input(struct transport *t)
     if (t->tls)
         feed_tls(t, in);
     else
-        protocol_parse_input(t, in);
+        transport_parse_input(t, in);
 }
 
 static void on_ready(void *context, int fd, int events)
@@ -288,7 +288,7 @@ static bool send_output(struct transport *t, size_t most)
         t->unproven = true;
         /* The peer is reading, so it is alive even if our reads are paused. */
         if (was_full && (t->ws || t->h2))
-            protocol_reset_keepalive(t);
+            transport_reset_keepalive(t);
     }
     net_counter_add(t->on, NET_SENT_BYTES, done);
     drop_sent(t, done);
@@ -330,7 +330,7 @@ static void finish_close(struct transport *t)
 static void flush(struct transport *t)
 {
     if (t->in.len)
-        protocol_parse_buffered_input(t);
+        transport_parse_buffered_input(t);
     /* Choose how much to send now. While this loop iteration has sent little, allow enough for a
      * large response to go out whole. Otherwise the unsent rest would need a buffer of its own,
      * instead of the output buffer that all connections share. */
@@ -363,7 +363,7 @@ void transports_open(struct net_loop *l, const size_t *used)
     l->large.used = used;
     l->http1 = l->options->http1;
     l->http1.large = &l->large;
-    handshake_open_threads(l);
+    tls_handshake_open_thread_pool(l);
 }
 
 static struct transport *next_dirty(struct net_loop *l)
@@ -442,8 +442,8 @@ void transports_abort_all(struct net_loop *l)
 void transports_close(struct net_loop *l)
 {
     CHECK(!l->transports);
-    linger_close_all(l);
-    handshake_stop_threads(l);
+    lingering_sockets_close_all(l);
+    tls_handshake_stop_thread_pool(l);
     buf_close(&l->output_spare);
     mem_free(l->alloc, l->read_buffer, READ_BYTES);
 }

@@ -15,4 +15,4 @@ void test_copy_isolate_from_production(struct params *p);
 /* Like test_copy_isolate_from_production, but keeps the peer addresses, because this member has
  * just used them to join a cluster. Returns false, and changes nothing, if that cluster is not a
  * test copy or --settings-for-copy is set. */
-bool test_copy_isolate_joined_member(struct params *p);
+bool member_isolate_if_cluster_is_test_copy(struct params *p);

@@ -11,7 +11,7 @@
 #include "node/call/pipeline.h"
 #include "wire/jdoc/jdoc.h"
 
-bool provider_is_configured(const struct node *n, struct span name)
+bool secret_provider_is_configured(const struct node *n, struct span name)
 {
     return (n->params.reference_vault_address[0] && span_is(name, "vault")) ||
            (n->params.reference_env[0] && span_is(name, "env"));
@@ -60,20 +60,20 @@ static enum err read_value(struct call *call, struct referenced_secret *s, bool 
     const char *key =
         arena_format(&n->turn, "%s%s/%s", (const char *)keys_prefix(KEYS_OUTSIDE).data,
                      arena_text(&n->turn, s->provider), arena_text(&n->turn, s->path));
-    enum err e = call_authorize(call, call_key_resource(CALL_READ, span_text(key)));
+    enum err e = call_authorize(call, call_acl_resource_for_key(CALL_READ, span_text(key)));
     if (e != ERR_OK) {
         s->why = arena_format(&n->turn, "needs the right to read %s", key);
         return e;
     }
     if (span_is(s->provider, "env"))
         return resolve_variable(n, s->path, &s->data, &s->why);
-    if ((s->why = provider_validate_path(s->path)) != NULL)
+    if ((s->why = secret_provider_validate_path(s->path)) != NULL)
         return ERR_REFERENCE_INVALID;
     return suspends ? vault_cache_get(call, s) : vault_cache_get_nonblocking(n, s);
 }
 
-enum err provider_resolve_reference(struct call *call, struct span name, struct span path,
-                                    struct span *data, const char **why)
+enum err secret_provider_resolve_reference(struct call *call, struct span name, struct span path,
+                                           struct span *data, const char **why)
 {
     struct referenced_secret s = { .provider = name, .path = path };
     enum err e = read_value(call, &s, true);
@@ -86,7 +86,7 @@ enum err provider_resolve_reference(struct call *call, struct span name, struct 
     return e;
 }
 
-enum err provider_read_secret_nonblocking(struct call *call, struct referenced_secret *s)
+enum err secret_provider_read_nonblocking(struct call *call, struct referenced_secret *s)
 {
     return read_value(call, s, false);
 }

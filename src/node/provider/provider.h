@@ -6,16 +6,16 @@
 
 extern const struct subsystem providers_subsystem;
 
-bool provider_is_configured(const struct node *n, struct span name);
+bool secret_provider_is_configured(const struct node *n, struct span name);
 /* Resolves a reference. *data receives JSON in the loop iteration's arena. On failure, *why is an
  * error text to be printed after the reference.
  *
  * If Vault must be queried first, this function fails and suspends the call. The API handler then
  * discards its response, and the request runs again when Vault has answered. */
-enum err provider_resolve_reference(struct call *call, struct span name, struct span path,
-                                    struct span *data, const char **why) MUST_CHECK;
+enum err secret_provider_resolve_reference(struct call *call, struct span name, struct span path,
+                                           struct span *data, const char **why) MUST_CHECK;
 struct referenced_secret;
-/* Like provider_resolve_reference, but never suspends the call and writes no audit record. See
- * struct referenced_secret. */
-enum err provider_read_secret_nonblocking(struct call *call,
+/* Like secret_provider_resolve_reference, but never suspends the call and writes no audit record.
+ * See struct referenced_secret. */
+enum err secret_provider_read_nonblocking(struct call *call,
                                           struct referenced_secret *s) MUST_CHECK;

@@ -28,10 +28,10 @@ struct vault_request {
 struct vault_request *vault_request_open(struct node *n, struct span path, struct span body);
 void vault_request_close(struct node *n, struct vault_request *r);
 
-struct providers *vault_cache_open(struct node *n);
-void vault_cache_close(struct providers *p);
-void vault_cache_tick(struct providers *p);
-size_t vault_cache_count(const struct providers *p);
+struct vault_cache *vault_cache_open(struct node *n);
+void vault_cache_close(struct vault_cache *p);
+void vault_cache_tick(struct vault_cache *p);
+size_t vault_cache_count(const struct vault_cache *p);
 /* Gets the JSON of the Vault secret at s->path from the cache. On a miss it queries Vault, sets
  * s->pending and returns an error. */
 enum err vault_cache_get_nonblocking(struct node *n, struct referenced_secret *s) MUST_CHECK;

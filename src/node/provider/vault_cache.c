@@ -17,7 +17,7 @@ enum { KEEP_MIN_MS = 1000, RETRY_MS = 1000, TOKEN_RETRY_MS = 5000, TOKEN_REFUSED
 #define NEVER INT64_MAX
 
 struct entry {
-    struct providers *cache;
+    struct vault_cache *cache;
     struct buf path, lease_id;
     uint8_t *data; /* the secret, in locked memory pages; valid only if err is ERR_OK */
     size_t size;
@@ -37,7 +37,7 @@ struct cache_waiter {
     size_t place;
 };
 
-struct providers {
+struct vault_cache {
     struct node *node;
     struct worker *worker;
     atomic_bool stop;
@@ -51,7 +51,7 @@ struct providers {
 
 /* ---- waiting calls ---- */
 
-static void remove_waiter(struct providers *p, struct cache_waiter *w)
+static void remove_waiter(struct vault_cache *p, struct cache_waiter *w)
 {
     CHECK(w->place < p->waiters.n && p->waiters.items[w->place] == w);
     struct cache_waiter *last = p->waiters.items[--p->waiters.n];
@@ -74,7 +74,7 @@ static bool is_late(const struct call *call)
 /* Suspends the call until Vault has answered for this entry; returns false if it cannot wait.
  * Requests to Vault run in order, so a call that needs several uncached paths waits only for the
  * last. */
-static bool wait_for(struct providers *p, struct call *call, const struct entry *e)
+static bool wait_for(struct vault_cache *p, struct call *call, const struct entry *e)
 {
     if (call->work->ops != &waiting) {
         if (is_late(call) || p->waiters.n == PROVIDER_WAITING_MAX)
@@ -82,7 +82,7 @@ static bool wait_for(struct providers *p, struct call *call, const struct entry 
         struct cache_waiter *w = ARENA_NEW(&call->arena, struct cache_waiter);
         *w = (struct cache_waiter){ .call = call, .place = p->waiters.n };
         VEC_PUSH(&p->waiters, &p->node->alloc, w);
-        work_push(call, &w->work, &waiting);
+        call_push_work_item(call, &w->work, &waiting);
     }
     ((struct cache_waiter *)call->work)->entry = e;
     return true;
@@ -91,7 +91,7 @@ static bool wait_for(struct providers *p, struct call *call, const struct entry 
 /* Resumes the calls that wait for the cache entry `e`, and those whose wait has timed out. The
  * calls are marked first and resumed in a second loop, because a resumed call may add or remove
  * waiters. */
-static void resume_waiters(struct providers *p, const struct entry *e)
+static void resume_waiters(struct vault_cache *p, const struct entry *e)
 {
     for (size_t i = 0; i < p->waiters.n; i++)
         if (p->waiters.items[i]->entry == e || is_late(p->waiters.items[i]->call))
@@ -101,7 +101,7 @@ static void resume_waiters(struct providers *p, const struct entry *e)
             continue;
         struct cache_waiter *w = p->waiters.items[i];
         remove_waiter(p, w);
-        work_pop(w->call, &w->work);
+        call_pop_work_item(w->call, &w->work);
         if (!w->call->ended)
             call_dispatch(w->call, &w->call->rest->request, SPAN_NONE);
     }
@@ -130,7 +130,7 @@ static void close_entry(struct entry *e)
 }
 
 /* Finds or creates the entry for a path. Returns NULL if the cache is full. */
-static struct entry *entry_of(struct providers *p, struct span path)
+static struct entry *entry_of(struct vault_cache *p, struct span path)
 {
     struct alloc *alloc = &p->node->alloc;
     size_t low = 0, high = p->entries.n;
@@ -220,7 +220,7 @@ static void on_response(struct job *job)
     resume_waiters(e->cache, e);
 }
 
-static struct vault_request *submit(struct providers *p, struct span path, struct span body,
+static struct vault_request *submit(struct vault_cache *p, struct span path, struct span body,
                                     void (*done)(struct job *), void *owner)
 {
     struct vault_request *r = vault_request_open(p->node, path, body);
@@ -234,7 +234,7 @@ static struct vault_request *submit(struct providers *p, struct span path, struc
 
 enum err vault_cache_get_nonblocking(struct node *n, struct referenced_secret *s)
 {
-    struct providers *p = n->state.providers;
+    struct vault_cache *p = n->state.providers;
     struct entry *e = entry_of(p, s->path);
     int64_t now_ms = loop_lasting_ms();
     s->why = "cannot be read: this member already caches 1,000 paths of Vault";
@@ -270,7 +270,7 @@ enum err vault_cache_get(struct call *call, struct referenced_secret *s)
 
 /* ---- periodic tick ---- */
 
-static void renew(struct providers *p, struct entry *e)
+static void renew(struct vault_cache *p, struct entry *e)
 {
     struct buf body;
     buf_open(&body, &p->node->alloc);
@@ -286,7 +286,7 @@ static void renew(struct providers *p, struct entry *e)
 static void token_renewed(struct job *job)
 {
     struct vault_request *r = (struct vault_request *)job;
-    struct providers *p = r->owner;
+    struct vault_cache *p = r->owner;
     if (r->why && !is_refused(r))
         p->token_ms = loop_lasting_ms() + TOKEN_RETRY_MS;
     else
@@ -296,7 +296,7 @@ static void token_renewed(struct job *job)
     vault_request_close(p->node, r);
 }
 
-void vault_cache_tick(struct providers *p)
+void vault_cache_tick(struct vault_cache *p)
 {
     int64_t now_ms = loop_lasting_ms();
     int64_t stamp = cipher_file_stamp(p->node->params.reference_vault_token_file);
@@ -318,20 +318,20 @@ void vault_cache_tick(struct providers *p)
     }
 }
 
-size_t vault_cache_count(const struct providers *p)
+size_t vault_cache_count(const struct vault_cache *p)
 {
     return p->entries.n;
 }
 
-struct providers *vault_cache_open(struct node *n)
+struct vault_cache *vault_cache_open(struct node *n)
 {
-    struct providers *p = mem_zero(&n->alloc, sizeof(*p));
+    struct vault_cache *p = mem_zero(&n->alloc, sizeof(*p));
     p->node = n;
     p->worker = thread_pool_open(&n->alloc, n->loop, "confman-vault", THREAD_NORMAL, 1);
     return p;
 }
 
-void vault_cache_close(struct providers *p)
+void vault_cache_close(struct vault_cache *p)
 {
     struct alloc *alloc = &p->node->alloc;
     atomic_store(&p->stop, true);

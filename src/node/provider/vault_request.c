@@ -42,8 +42,8 @@ static const char *send_request(struct vault_request *r, struct buf *answer)
     r->status = f.status;
     if (f.status != 200)
         return describe_status(r);
-    bool good =
-        provider_parse_response(arena_copy(&r->arena, buf_all(answer)), &r->arena, &r->answer);
+    bool good = secret_provider_parse_response(arena_copy(&r->arena, buf_all(answer)), &r->arena,
+                                               &r->answer);
     return good && (r->body || r->answer.data.len) ? NULL : "its answer is not a secret";
 }
 

@@ -7,14 +7,14 @@ struct call_resource registry_service_acl_resource(enum call_verb verb, struct s
 {
     struct span key = catalog_build_key(CATALOG_SERVICES, ns, service, SPAN_NONE, SPAN_NONE, arena);
     key.len--; /* Drops the slash after the key's empty host component. */
-    return call_prefix_resource(verb, key, arena);
+    return call_acl_resource_for_prefix(verb, key, arena);
 }
 
 struct call_resource registry_instance_acl_resource(struct span ns, struct span service,
                                                     struct span agent, struct span id,
                                                     struct arena *arena)
 {
-    return call_key_resource(
+    return call_acl_resource_for_key(
         CALL_PUT, catalog_build_key(CATALOG_SERVICES, catalog_escape_name(ns, arena),
                                     catalog_escape_name(service, arena), agent, id, arena));
 }
@@ -23,7 +23,7 @@ struct call_resource registry_acl_resource_for_lookup(struct span ns, struct spa
                                                       struct arena *arena)
 {
     if (!service.len)
-        return call_key_resource(CALL_USER, SPAN(CATALOG_SERVICES));
+        return call_acl_resource_for_key(CALL_USER, SPAN(CATALOG_SERVICES));
     return registry_service_acl_resource(CALL_READ, catalog_escape_name(ns, arena),
                                          catalog_escape_name(service, arena), arena);
 }
@@ -37,7 +37,7 @@ bool registry_authorize_read(const struct call_request *request, struct span ns,
                                 registry_service_acl_resource(CALL_READ, ns, service, turn));
 }
 
-enum call_consistency registry_write_consistency(const struct node *n)
+enum call_consistency registry_consistency_level_for_writes(const struct node *n)
 {
     return auth_enabled(n->machine.auth) ? CALL_AVAILABLE : CALL_LOCAL;
 }

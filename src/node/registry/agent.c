@@ -59,12 +59,12 @@ static struct span own_address(struct node *n)
     struct catalog_member m;
     for (size_t i = 0; i < replica_cluster(n)->n; i++)
         if (replica_cluster(n)->members[i].id == n->header.member_id &&
-            registry_get_member_node(n, i, &n->turn, &m))
+            registry_get_catalog_node_of_member(n, i, &n->turn, &m))
             return m.address;
     return SPAN("127.0.0.1");
 }
 
-struct span registry_caller_host(struct call *call, const struct http_request *r)
+struct span registry_get_caller_host_ip(struct call *call, const struct http_request *r)
 {
     struct node *n = call->node;
     char text[CATALOG_ADDRESS_TEXT];

@@ -64,9 +64,9 @@ void registry_set_health_check_author(struct call *call, struct catalog_check *c
     for (struct catalog_check *c = checks; n--; c++) {
         if (!c->target.len)
             continue;
-        if (call_authorize(call, call_key_resource(CALL_ADMIN, SPAN_NONE)) == ERR_OK)
+        if (call_authorize(call, call_acl_resource_for_key(CALL_ADMIN, SPAN_NONE)) == ERR_OK)
             c->source = SPAN(CATALOG_SOURCE_ROOT);
         else if (!call->from->relayed)
-            c->source = registry_caller_host(call, &call->http);
+            c->source = registry_get_caller_host_ip(call, &call->http);
     }
 }

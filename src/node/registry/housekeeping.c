@@ -9,7 +9,7 @@ enum {
 
 struct round {
     struct node *node;
-    struct catalog_scope scope;
+    struct catalog_write_context scope;
     int writes;
 };
 
@@ -21,7 +21,7 @@ static void retire(void *context, const struct catalog_instance *i)
         return; /* This tick's write limit is reached, so leave the instance to the next scan. */
     r->scope.ns = catalog_agent_namespace(i->agent);
     r->scope.agent = i->agent->text;
-    if (catalog_expire_instance(&r->scope, i, &t) == ERR_OK && t.n_ops)
+    if (catalog_build_expire_instance_txn(&r->scope, i, &t) == ERR_OK && t.n_ops)
         r->writes += replica_propose_txn(r->node, &t) == ERR_OK;
 }
 
@@ -34,19 +34,19 @@ void registry_write_service_list_hashes(struct node *n)
         return;
     struct txn t = { .arena = &n->turn };
     d->lists_due = false;
-    catalog_put_service_list_hashes(d->catalog, &t);
+    catalog_add_service_list_hashes_to_txn(d->catalog, &t);
     if (!t.n_ops)
         return;
     d->lists_again_ms = loop_now_ms(n->loop) + NODE_TICK_MS;
     d->lists_due = replica_propose_txn(n, &t) != ERR_OK;
 }
 
-void registry_resync_blocking_indexes(struct node *n)
+void registry_resync_blocking_query_indexes(struct node *n)
 {
     struct txn t = { .arena = &n->turn };
     if (!registry_catalog(n) || !replica_leader_id(n))
         return;
-    catalog_resync_blocking_indexes(n->state.registry->catalog, &t);
+    catalog_build_query_index_resync_txn(n->state.registry->catalog, &t);
     if (t.n_ops && replica_propose_txn(n, &t) != ERR_OK)
         slog(SLOG_DEBUG, "cannot realign the indexes of queries", "count=%zu", t.n_ops);
 }
@@ -54,7 +54,7 @@ void registry_resync_blocking_indexes(struct node *n)
 void housekeeping_on_catalog_changed(struct node *n)
 {
     struct registry *d = n->state.registry;
-    const struct catalog_touch *touched;
+    const struct catalog_invalidated_query *touched;
     size_t count = catalog_get_invalidated_queries(d->catalog, &touched);
     for (size_t i = 0; i < count; i++) {
         d->lists_due = d->lists_due || touched[i].service.len;
@@ -74,14 +74,14 @@ void registry_run_housekeeping(struct node *n)
     struct txn t;
     /* Keep tombstones while a member may have unmerged provisional writes. Without its tombstone, a
      * deregistration would be undone by an older provisional registration. */
-    bool keeps_tombstones = partition_may_have_unmerged_writes(n);
+    bool keeps_tombstones = registry_may_have_unmerged_writes(n);
     d->lists_due = true;
     if (!replica_clock_is_trusted(n))
         return;
     catalog_visit_instances(d->catalog, &d->retired, HOUSEKEEPING_SCANS, retire, &r);
     if (keeps_tombstones)
         return;
-    catalog_purge_tombstones(&r.scope, &t);
+    catalog_build_purge_tombstones_txn(&r.scope, &t);
     if (t.n_ops && replica_propose_txn(n, &t) != ERR_OK)
         slog(SLOG_DEBUG, "old tombstones of services stay for now", "count=%zu", t.n_ops);
 }

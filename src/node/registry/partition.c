@@ -39,7 +39,7 @@ struct provisional *registry_get_provisional_writes(struct node *n)
 {
     struct provisional_now now = { registry_catalog(n) ? n->machine.kv : NULL, loop_lasting_ms(),
                                    loop_wall_ms(n->loop) };
-    provisional_set_now(state(n)->entries, now);
+    provisional_set_store_and_clocks(state(n)->entries, now);
     return state(n)->entries;
 }
 
@@ -63,7 +63,7 @@ struct provisional *registry_begin_provisional_change(struct node *n)
 
 void registry_publish_provisional_changes(struct node *n)
 {
-    const struct catalog_touch *touched;
+    const struct catalog_invalidated_query *touched;
     if (catalog_get_invalidated_queries(n->state.registry->catalog, &touched))
         subsystems_on_catalog_changed(n, n->state.registry->catalog);
     if (!registry_has_no_provisional_writes(n))
@@ -72,7 +72,7 @@ void registry_publish_provisional_changes(struct node *n)
 
 /* ---- other members ---- */
 
-struct partition_peer *partition_find_peer(struct node *n, uint64_t id)
+struct partition_peer *registry_find_partition_peer(struct node *n, uint64_t id)
 {
     const struct member *m = cluster_find_member(n, id);
     if (!m || id == n->header.member_id)
@@ -83,7 +83,7 @@ struct partition_peer *partition_find_peer(struct node *n, uint64_t id)
     return p;
 }
 
-void partition_send_to_peer(struct node *n, uint64_t id, const struct peer_frame *f)
+void registry_send_to_peer(struct node *n, uint64_t id, const struct peer_frame *f)
 {
     if (peers_protocol_version(n, id) >= peer_since(f->type) &&
         peers_queued_bytes(n, id) < QUEUE_BYTES)
@@ -91,11 +91,11 @@ void partition_send_to_peer(struct node *n, uint64_t id, const struct peer_frame
     node_request_loop_iteration(n);
 }
 
-void partition_broadcast(struct node *n, const struct peer_frame *f)
+void registry_broadcast_to_peers(struct node *n, const struct peer_frame *f)
 {
     for (size_t i = 0; i < replica_cluster(n)->n; i++)
         if (replica_cluster(n)->members[i].id != n->header.member_id)
-            partition_send_to_peer(n, replica_cluster(n)->members[i].id, f);
+            registry_send_to_peer(n, replica_cluster(n)->members[i].id, f);
 }
 
 static void request_entries(struct node *n, const struct partition_peer *p)
@@ -106,7 +106,7 @@ static void request_entries(struct node *n, const struct partition_peer *p)
     f.journal_ask.asked_ms = (uint64_t)loop_lasting_ms();
     f.journal_ask.process = p->process;
     f.journal_ask.after = p->copied;
-    partition_send_to_peer(n, p->id, &f);
+    registry_send_to_peer(n, p->id, &f);
 }
 
 static void send_entries(struct node *n, uint64_t to, const struct peer_journal_ask *a)
@@ -121,7 +121,7 @@ static void send_entries(struct node *n, uint64_t to, const struct peer_journal_
                                                 COPY_BYTES, &entries);
     f.journal.entries = buf_all(&entries);
     if (entries.len && entries.len <= PEER_ANSWER_MAX)
-        partition_send_to_peer(n, to, &f);
+        registry_send_to_peer(n, to, &f);
     buf_close(&entries);
 }
 
@@ -162,7 +162,7 @@ static bool has_delayed_ages(struct node *n, uint64_t from, const struct peer_fr
 {
     if (f->type != PEER_ARRIVALS || f->arrivals.asked_ms)
         return false;
-    const struct partition_peer *p = partition_find_peer(n, from);
+    const struct partition_peer *p = registry_find_partition_peer(n, from);
     struct span ages = f->arrivals.ages, question = buf_all(&state(n)->merging.question);
     uint64_t version, asked;
     if (!p || !may_be_delayed(n, p->answered_ms) || !span_u64(&ages, &version))
@@ -178,7 +178,7 @@ static bool on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
     if (f->type == PEER_JOURNAL_ASK)
         send_entries(n, from, &f->journal_ask);
     else if (f->type == PEER_JOURNAL)
-        receive_entries(n, partition_find_peer(n, from), &f->journal);
+        receive_entries(n, registry_find_partition_peer(n, from), &f->journal);
     else if (!has_delayed_ages(n, from, f))
         return registry_merge_on_peer_frame(n, from, f);
     return true;
@@ -190,7 +190,7 @@ static void send_ages(struct node *n)
     struct buf *ages = &state(n)->ages;
     f.arrivals.ages = buf_all(ages);
     if (ages->len)
-        partition_broadcast(n, &f);
+        registry_broadcast_to_peers(n, &f);
     buf_reset(ages);
 }
 
@@ -198,9 +198,9 @@ void registry_record_write_time(struct node *n, const struct catalog_write *w,
                                 const struct catalog_key_parts *at, int64_t accepted_ms,
                                 bool repeat)
 {
-    provisional_record_check_edit_time(registry_get_provisional_writes(n), w, at, accepted_ms);
-    provisional_record_accept_time(registry_get_provisional_writes(n), w->op, at, accepted_ms,
-                                   repeat ? &state(n)->ages : NULL);
+    provisional_save_health_check_edit_time(registry_get_provisional_writes(n), w, at, accepted_ms);
+    provisional_save_write_accept_time(registry_get_provisional_writes(n), w->op, at, accepted_ms,
+                                       repeat ? &state(n)->ages : NULL);
     send_ages(n);
 }
 
@@ -224,12 +224,12 @@ void registry_record_check_update_time(struct node *n, const struct catalog_writ
                                        const struct catalog_key_parts *at, int64_t accepted_ms)
 {
     bool shares = w->status != CATALOG_PASSING && lacks_a_member(n);
-    provisional_record_status_time(registry_get_provisional_writes(n), w, at, accepted_ms,
-                                   shares ? &state(n)->ages : NULL);
+    provisional_save_ttl_check_update_time(registry_get_provisional_writes(n), w, at, accepted_ms,
+                                           shares ? &state(n)->ages : NULL);
     send_ages(n);
 }
 
-bool partition_may_have_unmerged_writes(struct node *n)
+bool registry_may_have_unmerged_writes(struct node *n)
 {
     struct partition *p = state(n);
     int64_t now = loop_lasting_ms();
@@ -257,7 +257,7 @@ void registry_on_heartbeat(struct node *n, const struct catalog_instance *i)
 }
 
 bool registry_on_probe_result(struct node *n, const struct catalog_instance *i,
-                              const struct catalog_report *f)
+                              const struct catalog_probe_report *f)
 {
     struct partition *p = state(n);
     bool good = f->status != CATALOG_CRITICAL, uncommitted = kv_is_standalone_version(i->record);
@@ -295,7 +295,7 @@ static void tick(void *context)
     }
     p->no_leader_ms = loop_lasting_ms();
     for (size_t i = 0; i < replica_cluster(n)->n; i++)
-        request_entries(n, partition_find_peer(n, replica_cluster(n)->members[i].id));
+        request_entries(n, registry_find_partition_peer(n, replica_cluster(n)->members[i].id));
     arm_timer(n);
 }
 
@@ -347,7 +347,7 @@ static bool open(struct node *n)
 {
     struct registry *d = n->state.registry;
     struct partition *p = d->partition = mem_zero(&n->alloc, sizeof(*p));
-    p->entries = provisional_open(d->catalog, loop_random());
+    p->entries = provisional_writes_open(d->catalog, loop_random());
     p->process = loop_random() | 1;
     p->timer = (struct loop_timer){ .callback = tick, .context = n };
     p->journal.node = p->merging.node = n;
@@ -363,7 +363,7 @@ static void close(struct node *n)
 {
     struct partition *p = state(n);
     loop_timer_clear(n->loop, &p->timer);
-    provisional_close(p->entries);
+    provisional_writes_close(p->entries);
     buf_close(&p->journal.batch);
     buf_close(&p->merging.question);
     buf_close(&p->ages);

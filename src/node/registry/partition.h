@@ -106,9 +106,9 @@ struct provisional *registry_begin_provisional_change(struct node *n);
 void registry_publish_provisional_changes(struct node *n);
 bool registry_has_no_provisional_writes(const struct node *n);
 /* Returns the state for peer `id`, or NULL if `id` is our own id or does not belong to a member. */
-struct partition_peer *partition_find_peer(struct node *n, uint64_t id);
-void partition_send_to_peer(struct node *n, uint64_t id, const struct peer_frame *f);
-void partition_broadcast(struct node *n, const struct peer_frame *f);
+struct partition_peer *registry_find_partition_peer(struct node *n, uint64_t id);
+void registry_send_to_peer(struct node *n, uint64_t id, const struct peer_frame *f);
+void registry_broadcast_to_peers(struct node *n, const struct peer_frame *f);
 /* Records the time at which a normal (not provisional) registry write was accepted, so that a later
  * merge can order it against provisional writes. `unchanged` is true if the write changed nothing.
  * Its age is then sent directly to the other members. */
@@ -119,4 +119,4 @@ void registry_record_write_time(struct node *n, const struct catalog_write *w,
 void registry_record_check_update_time(struct node *n, const struct catalog_write *w,
                                        const struct catalog_key_parts *at, int64_t accepted_ms);
 /* True if a member may still have provisional writes to merge. The leader calls it each second. */
-bool partition_may_have_unmerged_writes(struct node *n);
+bool registry_may_have_unmerged_writes(struct node *n);

@@ -62,7 +62,8 @@ static const struct region_table *own_table(const struct node *n)
 {
     const struct region_table *t =
         n->state.registry->state ? regions_current_table(n->machine.regions) : NULL;
-    return t && region_find(t, regions_local_name(n->machine.regions)) >= 0 ? t : NULL;
+    return t && region_find_index_by_name(t, regions_local_name(n->machine.regions)) >= 0 ? t
+                                                                                          : NULL;
 }
 
 bool registry_is_loading_remote_catalogs(const struct node *n)
@@ -90,10 +91,11 @@ struct span registry_datacenter(const struct node *n)
     return own.len ? own : span_text(n->params.datacenter);
 }
 
-bool registry_is_other_region(const struct node *n, struct span name)
+bool registry_is_name_of_other_region(const struct node *n, struct span name)
 {
     const struct regions *r = n->machine.regions;
-    return regions_current_table(r) && region_find(regions_current_table(r), name) >= 0 &&
+    return regions_current_table(r) &&
+           region_find_index_by_name(regions_current_table(r), name) >= 0 &&
            !span_equal(name, regions_local_name(r));
 }
 
@@ -131,10 +133,10 @@ static void publish_one(struct remote *r)
 {
     struct node *n = r->node;
     struct stale *s = (struct stale *)tree_remove(&r->due, tree_first(&r->due));
-    struct catalog_piece of = { r->view.self, s->ns, s->service, 0 };
+    struct catalog_chunk_id of = { r->view.self, s->ns, s->service, 0 };
     struct kv_op *ops;
-    size_t count = catalog_build_region_publish_ops(registry_catalog(n), n->machine.kv, &of,
-                                                    &r->scratch, &ops);
+    size_t count = catalog_build_cross_region_publish_ops(registry_catalog(n), n->machine.kv, &of,
+                                                          &r->scratch, &ops);
     for (size_t i = 0; i < count; i++, r->writes++) {
         struct txn t = { .arena = &r->scratch, .ops = { ops[i] }, .n_ops = 1 };
         if (replica_propose_txn(n, &t) != ERR_OK)
@@ -168,7 +170,7 @@ static void scan_some(struct remote *r)
     struct kv_page page = next_page(r, &r->scanning, prefix, REGISTRY_STEP);
     for (size_t i = 0; i < page.n; i++) {
         struct span key = kv_key(page.items[i]);
-        struct catalog_piece piece;
+        struct catalog_chunk_id piece;
         struct catalog_key_parts place;
         if (catalog_parse_cross_region_chunk_key(key, &piece) &&
             span_equal(piece.region, r->view.self))
@@ -185,7 +187,7 @@ static void scan_some(struct remote *r)
 static void apply_piece(struct remote *r, const struct kv_version *before,
                         const struct kv_version *now)
 {
-    struct catalog_piece p;
+    struct catalog_chunk_id p;
     if (!catalog_parse_cross_region_chunk_key(kv_key(now), &p))
         return;
     if (span_equal(p.region, r->view.self))
@@ -321,7 +323,7 @@ static bool has_regions_of(const struct remote *r, const struct region_table *t)
 {
     bool same = t->n_regions == r->view.n + 1;
     for (size_t i = 0; same && i < r->view.n; i++)
-        same = region_find(t, span_text(r->mirrors[i].name)) >= 0;
+        same = region_find_index_by_name(t, span_text(r->mirrors[i].name)) >= 0;
     return same;
 }
 
@@ -368,7 +370,7 @@ bool registry_load_remote_catalogs(struct node *n)
 static void mark_touched(struct node *n, const struct catalog *c)
 {
     struct remote *r = n->state.registry->remote;
-    const struct catalog_touch *touched;
+    const struct catalog_invalidated_query *touched;
     if (!r || c != n->state.registry->catalog)
         return;
     size_t count = catalog_get_invalidated_queries(c, &touched);

@@ -92,8 +92,8 @@ static bool address_of(struct node *n, struct span url, struct arena *arena,
     return true;
 }
 
-bool registry_get_member_node(struct node *n, size_t i, struct arena *arena,
-                              struct catalog_member *out)
+bool registry_get_catalog_node_of_member(struct node *n, size_t i, struct arena *arena,
+                                         struct catalog_member *out)
 {
     const struct peer_info *info = &replica_cluster(n)->members[i].info;
     struct span url = info->peer_url;
@@ -110,7 +110,7 @@ static void update_member_nodes(struct node *n)
     if (n->state.registry->has_source)
         update_source_address(n);
     for (size_t i = 0; i < replica_cluster(n)->n; i++)
-        count += registry_get_member_node(n, i, &n->turn, &members[count]);
+        count += registry_get_catalog_node_of_member(n, i, &n->turn, &members[count]);
     catalog_set_members(n->state.registry->catalog, members, count);
 }
 

@@ -26,11 +26,11 @@ int64_t registry_remote_staleness_ms(struct node *n, struct span region);
 struct span registry_datacenter(const struct node *n);
 /* True if another region has this name. The value of --datacenter is an alias for the local
  * datacenter only if no other region has that name. */
-bool registry_is_other_region(const struct node *n, struct span name);
+bool registry_is_name_of_other_region(const struct node *n, struct span name);
 /* Fills in the catalog node of member i of replica_cluster(n). Returns false if its address is
  * unknown. */
-bool registry_get_member_node(struct node *n, size_t i, struct arena *arena,
-                              struct catalog_member *out);
+bool registry_get_catalog_node_of_member(struct node *n, size_t i, struct arena *arena,
+                                         struct catalog_member *out);
 
 /* Sends the matching services to their subscribers again in full, including mesh settings. "*"
  * matches any name. */
@@ -58,7 +58,7 @@ bool registry_authorize_read(const struct call_request *request, struct span ns,
  * waiting for a read index, so that it commits even if this member can send messages but not
  * receive them. With authentication enabled, the write does wait, because checking its credential
  * needs a read index anyway. */
-enum call_consistency registry_write_consistency(const struct node *n);
+enum call_consistency registry_consistency_level_for_writes(const struct node *n);
 
 /* ---- writing ---- */
 
@@ -86,7 +86,7 @@ void registry_read_modify_write(struct call *call, const struct catalog_write *w
 /* Returns the IP address of the caller's host, allocated in the call's arena. For a local caller,
  * that is this member's address. For a trusted proxy (--trusted-proxies), it is the client address
  * that the proxy reports. */
-struct span registry_caller_host(struct call *call, const struct http_request *r);
+struct span registry_get_caller_host_ip(struct call *call, const struct http_request *r);
 /* Records in each active health check who registered it: an administrator, or else the caller's
  * host. The author determines whether the check's output may include the target's response. The
  * caller must have been authenticated. */
@@ -116,10 +116,10 @@ void registry_on_heartbeat(struct node *n, const struct catalog_instance *i);
  * not report the result to the leader, because this member has no quorum or the instance is only
  * provisionally registered. In that case the caller must not use the pointer `i` again. */
 bool registry_on_probe_result(struct node *n, const struct catalog_instance *i,
-                              const struct catalog_report *f);
+                              const struct catalog_probe_report *f);
 /* Call every second on each member. Provisional writes can raise this member's blocking-query
  * indexes above those of the other members; this proposes writes that make them equal again. */
-void registry_resync_blocking_indexes(struct node *n);
+void registry_resync_blocking_query_indexes(struct node *n);
 /* Call these two functions only on the leader, once the catalog is ready. */
 void registry_write_service_list_hashes(struct node *n);
 void registry_run_housekeeping(struct node *n);
@@ -132,4 +132,4 @@ extern const struct subsystem partition_subsystem; /* must directly follow regis
 
 void services_handle_rest(struct call *call); /* registrations and lookups over REST */
 /* Adds the registry changes of a transaction to call->rest->change, before each write attempt. */
-void services_plan_txn_changes(struct call *call);
+void services_add_registry_changes_to_txn(struct call *call);

@@ -3,12 +3,12 @@
 #include "base/check.h"
 #include "node/call/gzip.h"
 
-static size_t size_of(const struct share *s)
+static size_t size_of(const struct response_cache_entry *s)
 {
     return s->question.cap + s->body.cap + s->zipped.cap;
 }
 
-static void clear_entry(struct shares *all, struct share *s)
+static void clear_entry(struct response_cache *all, struct response_cache_entry *s)
 {
     all->bytes -= size_of(s);
     if (s->question.alloc) {
@@ -16,10 +16,10 @@ static void clear_entry(struct shares *all, struct share *s)
         buf_close(&s->body);
         buf_close(&s->zipped);
     }
-    *s = (struct share){ .used = 0 };
+    *s = (struct response_cache_entry){ .used = 0 };
 }
 
-void response_cache_clear(struct shares *all)
+void response_cache_clear(struct response_cache *all)
 {
     for (size_t i = 0; i < CACHED_RESPONSES_MAX; i++)
         clear_entry(all, &all->items[i]);
@@ -27,11 +27,12 @@ void response_cache_clear(struct shares *all)
 }
 
 /* Returns the entry for a key, evicting the least recently used entry if the key is not cached. */
-static struct share *find_or_evict(struct shares *all, struct alloc *alloc, struct span question)
+static struct response_cache_entry *find_or_evict(struct response_cache *all, struct alloc *alloc,
+                                                  struct span question)
 {
-    struct share *oldest = &all->items[0];
+    struct response_cache_entry *oldest = &all->items[0];
     for (size_t i = 0; i < CACHED_RESPONSES_MAX; i++) {
-        struct share *s = &all->items[i];
+        struct response_cache_entry *s = &all->items[i];
         if (s->used && span_equal(buf_all(&s->question), question))
             return s;
         if (s->used < oldest->used)
@@ -46,12 +47,13 @@ static struct share *find_or_evict(struct shares *all, struct alloc *alloc, stru
     return oldest;
 }
 
-struct share *response_cache_acquire(struct shares *all, struct alloc *alloc, struct span question,
-                                     const uint64_t state[2], bool *old)
+struct response_cache_entry *response_cache_acquire_entry(struct response_cache *all,
+                                                          struct alloc *alloc, struct span question,
+                                                          const uint64_t state[2], bool *old)
 {
     if (all->bytes > RESPONSE_CACHE_BYTES)
         response_cache_clear(all);
-    struct share *s = find_or_evict(all, alloc, question);
+    struct response_cache_entry *s = find_or_evict(all, alloc, question);
     all->bytes -= size_of(s);
     *old = !s->used || s->state[0] != state[0] || s->state[1] != state[1];
     if (*old) {
@@ -64,13 +66,14 @@ struct share *response_cache_acquire(struct shares *all, struct alloc *alloc, st
     return s;
 }
 
-void response_cache_abandon(struct shares *all, struct share *s)
+void response_cache_abandon_entry(struct response_cache *all, struct response_cache_entry *s)
 {
     all->bytes += size_of(s);
     clear_entry(all, s);
 }
 
-bool response_cache_commit(struct shares *all, struct share *s, bool zips)
+bool response_cache_commit_entry(struct response_cache *all, struct response_cache_entry *s,
+                                 bool zips)
 {
     bool zipped = zips && s->body.len >= GZIP_BYTES_MIN && s->body.len <= GZIP_BYTES_MAX;
     if (zipped && !s->zipped.len)

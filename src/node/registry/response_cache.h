@@ -11,26 +11,29 @@ enum {
     GZIP_BYTES_MAX = 16 << 20, /* largest response that is compressed */
 };
 
-struct share {
+struct response_cache_entry {
     struct buf question, body, zipped;
     /* Version of the data from which the body was built; its meaning is up to the caller. */
     uint64_t state[2];
     uint64_t used;
 };
 
-struct shares {
-    struct share items[CACHED_RESPONSES_MAX];
+struct response_cache {
+    struct response_cache_entry items[CACHED_RESPONSES_MAX];
     uint64_t used;
     size_t bytes;
 };
 
 /* Returns the cache entry for the key `question`. Sets *miss if the entry is new or out of date;
- * the caller must then fill in its body. The caller must call response_cache_commit afterwards. */
-struct share *response_cache_acquire(struct shares *all, struct alloc *alloc, struct span question,
-                                     const uint64_t state[2], bool *miss);
+ * the caller must then fill in its body. The caller must call response_cache_commit_entry
+ * afterwards. */
+struct response_cache_entry *response_cache_acquire_entry(struct response_cache *all,
+                                                          struct alloc *alloc, struct span question,
+                                                          const uint64_t state[2], bool *miss);
 /* Finishes a cache entry after its body has been filled in, and compresses the body if that is
  * useful. Returns true if the caller should send s->zipped instead of s->body. */
-bool response_cache_commit(struct shares *all, struct share *s, bool accepts_gzip);
-/* Called instead of response_cache_commit if the response could not be written. */
-void response_cache_abandon(struct shares *all, struct share *s);
-void response_cache_clear(struct shares *all);
+bool response_cache_commit_entry(struct response_cache *all, struct response_cache_entry *s,
+                                 bool accepts_gzip);
+/* Called instead of response_cache_commit_entry if the response could not be written. */
+void response_cache_abandon_entry(struct response_cache *all, struct response_cache_entry *s);
+void response_cache_clear(struct response_cache *all);

@@ -156,7 +156,7 @@ static struct feed *find_feed(struct node *n, struct span ns, struct span servic
 
 void service_feeds_mark_changed(struct node *n, const struct catalog *c)
 {
-    const struct catalog_touch *touched;
+    const struct catalog_invalidated_query *touched;
     if (!feeds_of(n)->by_name.n || !c)
         return;
     size_t count = catalog_get_invalidated_queries(c, &touched);

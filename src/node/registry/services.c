@@ -142,7 +142,7 @@ static struct span heartbeat_of(struct call *call)
     struct catalog_record r;
     struct buf b;
     if (i && i->ttls && !i->plain) {
-        catalog_read_instance(i, &call->arena, &r);
+        catalog_read_instance_record(i, &call->arena, &r);
         return arena_copy(&call->arena, r.checks[__builtin_ctz(i->ttls)].id);
     }
     buf_open(&b, &call->node->alloc);
@@ -159,9 +159,10 @@ static enum err choose_replacement(struct call *call, const struct catalog_insta
     struct span reason;
     size_t at;
     if (!stored) /* The instance may be stored under a different service name. */
-        stored = catalog_find_write_target(registry_catalog(call->node), write, &at, &call->arena);
-    write->replace =
-        stored && stored->record && !catalog_in_maintenance(stored, &call->arena, &reason);
+        stored =
+            catalog_find_instance_for_write(registry_catalog(call->node), write, &at, &call->arena);
+    write->replace = stored && stored->record &&
+                     !catalog_instance_is_in_maintenance(stored, &call->arena, &reason);
     return ERR_OK;
 }
 
@@ -204,8 +205,8 @@ static const struct call_ops write_ops = { .run = write_begin, .refused = refuse
 /* Completes a registration with the caller's address. Returns why it is invalid, or NULL. */
 static const char *complete_registration(struct call *call, struct service_request *s)
 {
-    const char *why =
-        rest_complete_registration(s, registry_caller_host(call, &call->http), &call->arena);
+    const char *why = rest_fill_in_and_validate_registration(
+        s, registry_get_caller_host_ip(call, &call->http), &call->arena);
     return why ? why : registry_validate_checks(call->node, &s->record);
 }
 
@@ -226,8 +227,9 @@ void services_handle_rest(struct call *call)
         x->resource = registry_instance_acl_resource(s->ns, s->name, s->agent, s->id, &call->arena);
         x->request.ops = &write_ops;
         x->request.writes = x->request.unmetered = true;
-        x->request.consistency =
-            s->verb == SERVICE_HEARTBEAT ? CALL_LOCAL : registry_write_consistency(call->node);
+        x->request.consistency = s->verb == SERVICE_HEARTBEAT
+                                     ? CALL_LOCAL
+                                     : registry_consistency_level_for_writes(call->node);
     } else {
         x->resource = registry_acl_resource_for_lookup(s->ns, s->name, &call->arena);
         x->request.ops = &read_ops;

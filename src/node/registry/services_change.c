@@ -17,7 +17,8 @@ static const char *complete_registration(struct call *call, struct service_reque
 {
     const char *why = NULL;
     if (s->verb == SERVICE_REGISTER && !s->agent.len) {
-        why = rest_complete_registration(s, registry_caller_host(call, &call->http), &call->arena);
+        why = rest_fill_in_and_validate_registration(
+            s, registry_get_caller_host_ip(call, &call->http), &call->arena);
         why = why ? why : registry_validate_checks(call->node, &s->record);
     }
     return why;
@@ -32,7 +33,7 @@ static enum err permitted(struct call *call, const struct service_request *s)
                           registry_instance_acl_resource(s->ns, s->name, s->agent, s->id, turn));
 }
 
-static const struct catalog_instance *find(const struct catalog_scope *x, struct span id)
+static const struct catalog_instance *find(const struct catalog_write_context *x, struct span id)
 {
     const struct catalog_agent *a = catalog_find_agent(x->catalog, x->ns, x->agent);
     return a ? catalog_find_instance(a, id) : NULL;
@@ -41,14 +42,14 @@ static const struct catalog_instance *find(const struct catalog_scope *x, struct
 /* Builds in `out` the transaction that registers an instance. TTL checks start as passing, because
  * a registration counts as a heartbeat. Other checks keep their last result if the instance already
  * had them. */
-static enum err plan_register(struct node *n, const struct catalog_scope *x,
+static enum err plan_register(struct node *n, const struct catalog_write_context *x,
                               const struct service_request *s, bool dry_run, struct txn *out)
 {
     const struct catalog_instance *before = find(x, s->id);
     struct catalog_record r = s->record, was = { .n_checks = 0 };
     r.checks = ARENA_ARRAY(x->arena, struct catalog_check, r.n_checks + 1);
     if (before && before->record)
-        catalog_read_instance(before, x->arena, &was);
+        catalog_read_instance_record(before, x->arena, &was);
     for (size_t i = 0; i < r.n_checks; i++) {
         struct catalog_check *c = &r.checks[i];
         *c = s->record.checks[i];
@@ -60,27 +61,29 @@ static enum err plan_register(struct node *n, const struct catalog_scope *x,
                 c->since_ms = was.checks[k].since_ms;
             }
     }
-    for (const struct catalog_ttl *t = before && !dry_run ? before->ttl : NULL; t; t = t->next)
+    for (const struct catalog_check_timer *t = before && !dry_run ? before->ttl : NULL; t;
+         t = t->next)
         heartbeat_record_from_client(n, before, t->at);
-    return catalog_register_overwrite(x, s->id, &r, out);
+    return catalog_build_overwrite_instance_txn(x, s->id, &r, out);
 }
 
 static enum err plan_one(struct call *call, const struct service_request *s, struct txn *out)
 {
     struct node *n = call->node;
-    struct catalog_scope x = { .catalog = registry_catalog(n),
-                               .kv = n->machine.kv,
-                               .ns = catalog_escape_name(s->ns, &call->arena),
-                               .agent = s->agent,
-                               .now_ms = loop_wall_ms(n->loop),
-                               .arena = &call->arena };
+    struct catalog_write_context x = { .catalog = registry_catalog(n),
+                                       .kv = n->machine.kv,
+                                       .ns = catalog_escape_name(s->ns, &call->arena),
+                                       .agent = s->agent,
+                                       .now_ms = loop_wall_ms(n->loop),
+                                       .arena = &call->arena };
     if (!x.catalog)
         return ERR_UNHEALTHY;
     registry_set_health_check_author(call, s->record.checks, s->record.n_checks);
     if (s->verb == SERVICE_REGISTER)
         return plan_register(n, &x, s, call->rest->change->dry_run || call->waiter.dry_run, out);
-    return s->verb == SERVICE_MAINTAIN ? catalog_set_maintenance(&x, s->id, s->on, s->text, out)
-                                       : catalog_deregister(&x, s->id, out);
+    return s->verb == SERVICE_MAINTAIN
+               ? catalog_build_set_maintenance_txn(&x, s->id, s->on, s->text, out)
+               : catalog_build_deregister_txn(&x, s->id, out);
 }
 
 static bool is_duplicate(const struct service_changes *c, size_t at)
@@ -95,7 +98,7 @@ static bool is_duplicate(const struct service_changes *c, size_t at)
 }
 
 /* The compares and operations collected for the transaction. No more are collected once they exceed
- * the limit for one transaction, which change_build_txn then reports as an error. */
+ * the limit for one transaction, which change_set_build_txn then reports as an error. */
 struct plan {
     struct kv_compare *compares;
     struct kv_op *ops;
@@ -112,7 +115,7 @@ static void add(struct plan *p, const struct txn *t)
     p->n_ops += t->n_ops;
 }
 
-void services_plan_txn_changes(struct call *call)
+void services_add_registry_changes_to_txn(struct call *call)
 {
     struct change_set *set = call->rest->change;
     struct service_changes *c = set->services;

@@ -39,15 +39,15 @@ static enum err describe(struct call_request *request)
         return ERR_UNHEALTHY;
     const struct catalog_key_parts *p = &w->place;
     w->place = catalog_key_parts_for_write(c, &w->ask, arena);
-    w->instance =
-        call_key_resource(CALL_ANYONE, catalog_build_key(CATALOG_SERVICES, p->ns, p->service,
-                                                         p->agent, p->id, arena));
+    w->instance = call_acl_resource_for_key(
+        CALL_ANYONE,
+        catalog_build_key(CATALOG_SERVICES, p->ns, p->service, p->agent, p->id, arena));
     return ERR_OK;
 }
 
 static enum err authorize_instance(const struct registry_work *w)
 {
-    return call_authorize_item(w->request, call_key_resource(CALL_PUT, w->instance.key));
+    return call_authorize_item(w->request, call_acl_resource_for_key(CALL_PUT, w->instance.key));
 }
 
 static enum err revise_write(struct registry_work *w)
@@ -55,21 +55,21 @@ static enum err revise_write(struct registry_work *w)
     struct node *n = w->call->node;
     size_t at;
     const struct catalog_instance *i =
-        catalog_find_write_target(registry_catalog(n), &w->ask, &at, &n->turn);
+        catalog_find_instance_for_write(registry_catalog(n), &w->ask, &at, &n->turn);
     /* Treat the instance as missing if its ID now belongs to a different service. */
     bool named = i && i->record && (!i->service || span_equal(i->service->key, w->place.service));
     return w->revise(w->call, named ? i : NULL, &w->ask);
 }
 
-static struct catalog_scope scope_of(const struct registry_work *w)
+static struct catalog_write_context scope_of(const struct registry_work *w)
 {
     struct node *n = w->call->node;
-    return (struct catalog_scope){ .catalog = registry_catalog(n),
-                                   .kv = n->machine.kv,
-                                   .ns = catalog_escape_name(w->ask.ns, &w->call->arena),
-                                   .agent = w->ask.agent,
-                                   .now_ms = loop_wall_ms(n->loop),
-                                   .arena = &w->call->arena };
+    return (struct catalog_write_context){ .catalog = registry_catalog(n),
+                                           .kv = n->machine.kv,
+                                           .ns = catalog_escape_name(w->ask.ns, &w->call->arena),
+                                           .agent = w->ask.agent,
+                                           .now_ms = loop_wall_ms(n->loop),
+                                           .arena = &w->call->arena };
 }
 
 static enum err plan(struct registry_work *w, struct txn *out)
@@ -77,7 +77,7 @@ static enum err plan(struct registry_work *w, struct txn *out)
     enum err e = w->revise ? revise_write(w) : ERR_OK;
     if (e != ERR_OK)
         return e;
-    struct catalog_scope x = scope_of(w);
+    struct catalog_write_context x = scope_of(w);
     return catalog_build_write_txn(&x, &w->ask, out);
 }
 
@@ -87,10 +87,11 @@ static void record_heartbeat(struct node *n, const struct catalog_write *a)
 {
     size_t at = 0;
     const struct catalog *c = registry_catalog(n);
-    const struct catalog_instance *i = c ? catalog_find_write_target(c, a, &at, &n->turn) : NULL;
+    const struct catalog_instance *i =
+        c ? catalog_find_instance_for_write(c, a, &at, &n->turn) : NULL;
     if (!i || a->op == CATALOG_DEREGISTER || a->op == CATALOG_MAINTAIN)
         return;
-    for (const struct catalog_ttl *t = i->ttl; t; t = t->next)
+    for (const struct catalog_check_timer *t = i->ttl; t; t = t->next)
         if (a->op != CATALOG_CHECK_UPDATE || t->at == at)
             heartbeat_record_from_client(n, i, t->at);
 }
@@ -186,8 +187,8 @@ static bool journals_repeat(const struct registry_work *w)
         provisional_get_stats(registry_get_provisional_writes(n));
     size_t at = 0;
     const struct catalog_instance *i =
-        catalog_find_write_target(registry_catalog(n), &w->ask, &at, &n->turn);
-    const struct catalog_ttl *t = catalog_find_check_timer(i, at);
+        catalog_find_instance_for_write(registry_catalog(n), &w->ask, &at, &n->turn);
+    const struct catalog_check_timer *t = catalog_find_check_timer(i, at);
     if (used->entries >= PROVISIONAL_ENTRIES_MAX / SHARE ||
         used->bytes >= PROVISIONAL_BYTES_MAX / SHARE)
         return false;
@@ -311,7 +312,7 @@ static bool registered_duplicate(const struct registry_work *w)
     if (!c || (w->ask.op != CATALOG_REGISTER && w->ask.op != CATALOG_PUT))
         return false;
     const struct catalog_agent *a = catalog_find_agent(c, w->ask.ns, w->ask.agent);
-    return a && catalog_has_duplicate_id(a, w->ask.id);
+    return a && catalog_agent_has_duplicate_instance_id(a, w->ask.id);
 }
 
 /* If a concurrent request registered the same ID under another service, runs this registration once
@@ -362,13 +363,15 @@ static bool heartbeat_is_current(struct registry_work *w)
 static bool plan_output(struct registry_work *w, struct txn *out)
 {
     struct node *n = w->call->node;
-    struct catalog_scope x = scope_of(w);
+    struct catalog_write_context x = scope_of(w);
     size_t at = 0;
-    const struct catalog_instance *i = catalog_find_write_target(x.catalog, &w->ask, &at, &n->turn);
+    const struct catalog_instance *i =
+        catalog_find_instance_for_write(x.catalog, &w->ask, &at, &n->turn);
     return !w->call->waiter.dry_run &&
            catalog_should_store_check_output(x.catalog, i, at, w->ask.text) &&
            !must_be_provisional(w) && authorize_instance(w) == ERR_OK &&
-           catalog_set_check_output(&x, w->ask.check_id, w->ask.text, out) == ERR_OK && out->n_ops;
+           catalog_build_set_check_output_txn(&x, w->ask.check_id, w->ask.text, out) == ERR_OK &&
+           out->n_ops;
 }
 
 /* True if the write must go into the provisional journal. With a quorum, an unchanged check status
@@ -418,7 +421,8 @@ static enum call_consistency consistency_of(const struct registry_work *w)
     if (w->ask.op == CATALOG_CHECK_UPDATE ||
         (registry_catalog(w->call->node) && must_be_provisional(w)))
         return CALL_LOCAL;
-    return may_be_provisional(w) ? registry_write_consistency(w->call->node) : CALL_STRICT;
+    return may_be_provisional(w) ? registry_consistency_level_for_writes(w->call->node)
+                                 : CALL_STRICT;
 }
 
 void registry_read_modify_write(struct call *call, const struct catalog_write *ask,

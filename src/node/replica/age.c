@@ -74,13 +74,13 @@ void replica_check_for_stall(struct node *n)
         slog(SLOG_WARN,
              "this member does not keep up with the cluster, and serves no configs or flags until "
              "it does; check its disk and network",
-             "lag=%llu disk_full=%d", (unsigned long long)replica_lag(n),
+             "lag=%llu disk_full=%d", (unsigned long long)replica_count_unapplied_entries(n),
              n->state.replica->space.disk_low);
     else if (was && !is_behind(n))
         slog(SLOG_INFO, "this member has caught up with the cluster", "%s", "");
 }
 
-uint64_t replica_lag(const struct node *n)
+uint64_t replica_count_unapplied_entries(const struct node *n)
 {
     uint64_t commit = raft_cluster_commit(n->state.replica->raft);
     return commit > n->machine.applied_index ? commit - n->machine.applied_index : 0;

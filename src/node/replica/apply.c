@@ -27,7 +27,7 @@ static size_t count_ops(struct metrics *m, const struct kv_txn_result *t)
     return n;
 }
 
-void apply_update_txn_metrics(struct metrics *m, const struct kv_txn_result *t)
+void replica_record_txn_metrics(struct metrics *m, const struct kv_txn_result *t)
 {
     m->txns += count_ops(m, t) > 1;
 }
@@ -47,7 +47,7 @@ static void count_applied(struct metrics *m, const struct reply *reply)
         return;
     m->deletes += reply->type == REQUEST_DELETE;
     if (reply->type == REQUEST_TXN)
-        apply_update_txn_metrics(m, &reply->txn);
+        replica_record_txn_metrics(m, &reply->txn);
     m->leases_granted += reply->type == REQUEST_LEASE_GRANT;
     m->leases_revoked += is_revoke(reply->type);
 }
@@ -198,7 +198,7 @@ static bool continue_long_entry(struct node *n)
     return false;
 }
 
-void apply_abort_large_delete(struct node *n, enum err e)
+void large_delete_abort(struct node *n, enum err e)
 {
     struct proposal p = n->state.replica->long_proposal;
     if (machine_is_bulk_delete_running(&n->machine) && !n->state.replica->long_done)

@@ -29,7 +29,8 @@ bool read_barrier_has_passed(const struct node *n, uint64_t fence)
 
 bool read_barrier_is_unnecessary(const struct node *n)
 {
-    return replica_is_leader(n) && replica_is_established_leader(n) && !replica_lag(n);
+    return replica_is_leader(n) && replica_is_established_leader(n) &&
+           !replica_count_unapplied_entries(n);
 }
 
 void read_barrier_send_read_index(struct node *n)

@@ -3,7 +3,7 @@
 #include "base/check.h"
 #include "node/replica/peers_int.h"
 
-void region_conn_set_callbacks(struct node *n, const struct lines_events *events)
+void region_conn_set_callbacks(struct node *n, const struct region_conn_callbacks *events)
 {
     n->state.replica->lines = events;
 }
@@ -100,7 +100,7 @@ void region_conn_on_connected(struct peer_out *o)
 
 void region_conn_on_frame(struct node *n, struct line *l, const struct peer_frame *f)
 {
-    const struct lines_events *e = n->state.replica->lines;
+    const struct region_conn_callbacks *e = n->state.replica->lines;
     if (f->type != PEER_REGION)
         link_fail_protocol(l->link, "it sent what only members may send");
     else if (!e)

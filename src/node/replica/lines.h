@@ -18,7 +18,7 @@ struct line {
     struct peer_out *out; /* NULL for an incoming connection */
 };
 
-struct lines_events {
+struct region_conn_callbacks {
     /* Called when an outgoing connection to another region is established. This side must send the
      * first frame. */
     void (*up)(struct node *n, struct line *l);
@@ -30,7 +30,7 @@ struct lines_events {
 
 /* Sets the callbacks for connections to other regions. With NULL, events stop and incoming
  * connections are rejected. */
-void region_conn_set_callbacks(struct node *n, const struct lines_events *events);
+void region_conn_set_callbacks(struct node *n, const struct region_conn_callbacks *events);
 bool region_conn_has_listener(const struct node *n); /* true if this member listens for peers */
 
 /* Opens an outgoing connection to a member of another region. Returns NULL if url is not a valid

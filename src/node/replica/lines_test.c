@@ -53,7 +53,7 @@ static void on_down(struct node *n, struct line *l, const char *why)
     b.lost += n == b.called;
 }
 
-static const struct lines_events events = { on_up, on_frame, on_down };
+static const struct region_conn_callbacks events = { on_up, on_frame, on_down };
 
 /* ---- fixture ---- */
 

@@ -35,7 +35,7 @@ static enum err check_cluster_version(const struct node *n, const struct request
 
 static enum err check_regions(struct node *n, const struct request *r)
 {
-    const struct replica_regions *hooks = region_hooks_of(n);
+    const struct replica_region_hooks *hooks = region_hooks_of(n);
     return hooks ? hooks->admit(n, r, &n->state.replica->stamped) : ERR_OK;
 }
 
@@ -151,7 +151,7 @@ enum err replica_propose(struct node *n, const struct request *r, struct waiter 
     e = check_command_size(n->state.replica, start);
     if (e != ERR_OK)
         return e;
-    store_space_charge_reserve(n, r);
+    store_space_charge_write_to_reserve(n, r);
     if (t) {
         t->waiting++;
         p.note = t->ops->note ? t->ops->note(t, r) : NULL;
@@ -228,7 +228,7 @@ enum err proposer_add_forwarded(struct node *n, struct span command, struct prop
     e = check_command_size(n->state.replica, start);
     if (e != ERR_OK)
         return e;
-    store_space_charge_reserve(n, &r);
+    store_space_charge_write_to_reserve(n, &r);
     VEC_PUSH(&n->state.replica->command_ends, &n->alloc, n->state.replica->commands.len);
     VEC_PUSH(&n->state.replica->submitted, &n->alloc, p);
     return ERR_OK;
@@ -240,7 +240,7 @@ static struct proposal *newest_proposal(struct node *n)
     return r->submitted.n ? &r->submitted.items[r->submitted.n - 1] : NULL;
 }
 
-void replica_observe_last_proposal(struct node *n, struct note *note)
+void replica_observe_last_proposal(struct node *n, struct proposal_observer *note)
 {
     struct proposal *p = newest_proposal(n);
     CHECK(p && !p->note);
@@ -415,7 +415,7 @@ static void submitted_fail(struct node *n, size_t count, enum err e)
 void proposer_fail_all(struct node *n)
 {
     struct awaited *first;
-    apply_abort_large_delete(n, ERR_TIMEOUT);
+    large_delete_abort(n, ERR_TIMEOUT);
     submitted_fail(n, n->state.replica->submitted.n, ERR_STOPPED);
     while ((first = proposal_queue_peek(&n->state.replica->awaited)) != NULL) {
         struct proposal p = first->proposal;
@@ -653,7 +653,7 @@ void proposer_on_checkpoint_installed(struct node *n)
         proposal_report_failure(n, &a.proposal, ERR_LEADER_FAILED);
     }
     n->state.replica->stored_commit = n->machine.applied_index;
-    subsystems_on_state_installed(n);
+    subsystems_on_state_machine_installed(n);
     subsystems_recheck_permissions(n);
     digest_on_entry_applied(n);
     cluster_version_refuse_older_peers(n);
@@ -731,7 +731,7 @@ void replica_read_local(struct node *n, const struct request *r, struct arena *a
     machine_read(&n->machine, r, loop_now_ms(n->loop), arena, reply);
     n->metrics.ranges += r->type == REQUEST_RANGE;
     if (r->type == REQUEST_TXN && reply->err == ERR_OK)
-        apply_update_txn_metrics(&n->metrics, &reply->txn);
+        replica_record_txn_metrics(&n->metrics, &reply->txn);
 }
 
 /* ---- timers ---- */

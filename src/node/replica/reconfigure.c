@@ -278,8 +278,9 @@ const char *reconfigure_explain_refusal(const struct node *n, const struct reque
     bool full = n->state.replica->cluster.n == RAFT_MEMBERS_MAX;
     if (e != ERR_UNHEALTHY && (e != ERR_MEMBER_NOT_ENOUGH || full))
         return NULL;
-    const char *unfit =
-        r->type == REQUEST_MOVE_LEADER ? replica_unfit_leader_reason(n, r->member.id) : NULL;
+    const char *unfit = r->type == REQUEST_MOVE_LEADER
+                            ? replica_explain_why_member_cannot_lead(n, r->member.id)
+                            : NULL;
     if (unfit)
         return arena_format(
             arena, "%s: member %llx cannot lead, because %s; repair it or choose another member",
@@ -358,7 +359,7 @@ bool reconfigure_is_pending(const struct node *n)
     return raft_members_index(n->state.replica->raft) > n->state.replica->update.commit_index;
 }
 
-bool reconfigure_undoes_pending_change(const struct node *n, const struct request *r)
+bool reconfigure_request_undoes_pending_change(const struct node *n, const struct request *r)
 {
     size_t count;
     const struct raft_member *before = raft_members_before(n->state.replica->raft, &count);
@@ -404,7 +405,8 @@ static enum err check_new_leader(const struct node *n, uint64_t to)
         return ERR_NOT_LEADER;
     if (!m || !(m->votes & RAFT_VOTER))
         return ERR_BAD_TRANSFEREE;
-    return is_alive(n, to) && !replica_unfit_leader_reason(n, to) ? ERR_OK : ERR_UNHEALTHY;
+    return is_alive(n, to) && !replica_explain_why_member_cannot_lead(n, to) ? ERR_OK
+                                                                             : ERR_UNHEALTHY;
 }
 
 static enum err move_leader(struct node *n, uint64_t to)

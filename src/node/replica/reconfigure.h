@@ -70,4 +70,4 @@ bool reconfigure_is_pending(const struct node *n);
 /* True if the request `r` undoes this leader's uncommitted membership change. It can do so by
  * cancelling the change, or by removing a voter that the change added. Such a request must not wait
  * for a read index, because the new membership may have no quorum. */
-bool reconfigure_undoes_pending_change(const struct node *n, const struct request *r);
+bool reconfigure_request_undoes_pending_change(const struct node *n, const struct request *r);

@@ -91,7 +91,7 @@ struct worker *replica_checkpoint_thread(const struct node *n)
     return n->state.replica->writer;
 }
 
-void replica_set_region_hooks(struct node *n, const struct replica_regions *hooks)
+void replica_set_region_hooks(struct node *n, const struct replica_region_hooks *hooks)
 {
     n->state.replica->regions = hooks;
 }
@@ -163,7 +163,7 @@ static bool on_iteration(struct node *n)
     return more;
 }
 
-void replica_flush(struct node *n)
+void replica_flush_peer_frames_and_wake_loop(struct node *n)
 {
     peers_flush(n);
     if (n->state.replica->has_new_work)
@@ -300,7 +300,7 @@ static void measure(struct node *n, struct gauges *g)
     g->nospace = store_space_is_exhausted(n) || replica_is_out_of_space(n);
     g->reserve_used_bytes = (double)n->state.replica->space.reserve_used_bytes;
     g->stalled = replica_is_stalled(n);
-    g->lag_entries = (double)replica_lag(n);
+    g->lag_entries = (double)replica_count_unapplied_entries(n);
     g->clock_suspect = member_health_clock_is_suspect(n);
     g->disk_free_bytes = (double)storage_available_disk_bytes(n->state.replica->storage);
     if (n->subsystems.loading)

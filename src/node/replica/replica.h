@@ -14,7 +14,7 @@
 
 struct arena;
 struct node;
-struct note;
+struct proposal_observer;
 struct subsystem;
 struct reply;
 struct request;
@@ -24,7 +24,7 @@ extern const struct subsystem replica_subsystem;
 
 /* True if this is the first start after the data directory was restored from a backup of `cluster`.
  * A backup that records no cluster id matches every cluster. */
-bool replica_started_from_backup_of(const struct node *n, uint64_t cluster);
+bool replica_was_just_restored_from_cluster(const struct node *n, uint64_t cluster);
 
 /* ---- writing and reading ---- */
 
@@ -52,7 +52,7 @@ bool replica_can_skip_read_index(struct node *n);
 void replica_read_local(struct node *n, const struct request *r, struct arena *arena,
                         struct reply *reply);
 /* Registers a callback for the outcome of the latest proposal of this loop iteration. */
-void replica_observe_last_proposal(struct node *n, struct note *note);
+void replica_observe_last_proposal(struct node *n, struct proposal_observer *note);
 /* True while a received checkpoint replaces the state. */
 bool transfer_is_loading_snapshot(const struct node *n);
 /* True if compaction or a checkpoint install is about to free key versions, so that no other thread
@@ -79,7 +79,7 @@ bool replica_is_member_responsive(const struct node *n, uint64_t id);
  * member starts, this becomes true up to a second earlier than replica_is_member_responsive. */
 bool replica_is_follower_recently_active(const struct node *n, uint64_t id);
 /* Returns how many entries the leader has committed that are not applied here. */
-uint64_t replica_lag(const struct node *n);
+uint64_t replica_count_unapplied_entries(const struct node *n);
 /* True once this member has caught up with a leader since it started. */
 bool replica_has_caught_up_once(const struct node *n);
 
@@ -120,7 +120,7 @@ uint64_t replica_leader_id(const struct node *n); /* 0 if no leader is known */
 bool replica_is_established_leader(const struct node *n);
 const struct cluster *replica_cluster(const struct node *n);
 /* Returns the highest committed index that is on this member's disk. Other members may have applied
- * more, even if this member is the leader; see replica_lag. */
+ * more, even if this member is the leader; see replica_count_unapplied_entries. */
 uint64_t replica_commit_index(const struct node *n);
 uint64_t replica_last_index(const struct node *n); /* index of the newest log entry */
 /* On the leader, gets the replication progress of another member. Returns false if it is
@@ -183,7 +183,7 @@ void replica_set_join_admission_hook(struct node *n, member_admission *admission
 
 /* ---- hooks for replication between regions: called only if regions are configured ---- */
 
-struct replica_regions {
+struct replica_region_hooks {
     /* Checks whether a command may be proposed. Sets *stamped if the command needs a timestamp from
      * the leader's clock. */
     enum err (*admit)(struct node *n, const struct request *r, bool *stamped);
@@ -197,7 +197,7 @@ struct replica_regions {
     void (*checkpoint)(struct node *n);
 };
 /* Sets the hooks for replication between regions; NULL removes them. */
-void replica_set_region_hooks(struct node *n, const struct replica_regions *hooks);
+void replica_set_region_hooks(struct node *n, const struct replica_region_hooks *hooks);
 const char *replica_peer_url(const struct node *n); /* the address that other members dial */
 
 /* ---- capacity ---- */

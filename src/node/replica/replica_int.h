@@ -144,10 +144,10 @@ struct replica {
     struct fences fences;
     struct cluster cluster;
     struct digests digests;
-    struct transfer *transfer;        /* snapshots, sent and received */
-    struct peers *peers;              /* NULL in a cluster of one */
-    const struct lines_events *lines; /* callbacks for other regions; may be NULL */
-    const struct replica_regions *regions;
+    struct transfer *transfer;                 /* snapshots, sent and received */
+    struct peers *peers;                       /* NULL in a cluster of one */
+    const struct region_conn_callbacks *lines; /* callbacks for other regions; may be NULL */
+    const struct replica_region_hooks *regions;
     author_check *check_author;
     member_admission *admission;
     bool stamped; /* a pending command needs a timestamp from the leader's clock */
@@ -207,7 +207,7 @@ struct replica {
     struct loop_timer lease_timer, space_timer, raft_timer, commit_timer;
 };
 
-static inline const struct replica_regions *region_hooks_of(const struct node *n)
+static inline const struct replica_region_hooks *region_hooks_of(const struct node *n)
 {
     return n->machine.region ? n->state.replica->regions : NULL;
 }
@@ -284,7 +284,7 @@ struct request_reserve store_space_get_reserve_class(struct node *n, const struc
 enum err store_space_admit_write(struct node *n, const struct request *r) MUST_CHECK;
 /* Counts a write against the space reserve if it uses the reserve. Call it after the write is
  * proposed. */
-void store_space_charge_reserve(struct node *n, const struct request *r);
+void store_space_charge_write_to_reserve(struct node *n, const struct request *r);
 
 /* ---- vitals.c ---- */
 
@@ -295,7 +295,7 @@ bool member_health_clock_is_suspect(const struct node *n);
 bool member_health_is_fit_to_lead(const struct node *n);
 /* Returns the reason why member `id` would give up leadership again if it were made the leader, or
  * NULL if it would not. */
-const char *replica_unfit_leader_reason(const struct node *n, uint64_t id);
+const char *replica_explain_why_member_cannot_lead(const struct node *n, uint64_t id);
 /* True if so many other voters have full disks that the rest cannot form a quorum. */
 bool replica_full_disks_prevent_quorum(const struct node *n);
 
@@ -304,11 +304,11 @@ bool replica_full_disks_prevent_quorum(const struct node *n);
 void apply_committed_entries(struct node *n);
 /* Abandons the entry that is being applied in steps and fails its proposal with e. Used at shutdown
  * and before the state is replaced. */
-void apply_abort_large_delete(struct node *n, enum err e);
+void large_delete_abort(struct node *n, enum err e);
 /* Sends ERR_TIMEOUT to the client of the running large delete, if its wait began earlier than
  * `before_ms`. */
 void large_delete_fail_caller_if_timed_out(struct node *n, int64_t before_ms);
-void apply_update_txn_metrics(struct metrics *m, const struct kv_txn_result *t);
+void replica_record_txn_metrics(struct metrics *m, const struct kv_txn_result *t);
 
 /* ---- leasing.c ---- */
 

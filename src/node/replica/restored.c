@@ -123,7 +123,7 @@ static bool fits_initial_cluster(struct node *n, const struct membership *stored
     return fits;
 }
 
-bool replica_started_from_backup_of(const struct node *n, uint64_t cluster)
+bool replica_was_just_restored_from_cluster(const struct node *n, uint64_t cluster)
 {
     const struct replica *r = n->state.replica;
     bool unknown = r->backup_cluster == UINT64_MAX;

@@ -125,7 +125,7 @@ static void refill_reserve(struct node *n)
         s->reserve_used_bytes = used - s->floor_bytes;
 }
 
-void store_space_charge_reserve(struct node *n, const struct request *r)
+void store_space_charge_write_to_reserve(struct node *n, const struct request *r)
 {
     int64_t cost = request_cost(r);
     if (!cost || !needs_reserve(n, cost) || !store_space_get_reserve_class(n, r).class)

@@ -284,8 +284,8 @@ static void load_run(struct job *job)
 static void begin_load(struct node *n)
 {
     struct receiving *r = &n->state.replica->transfer->receiving;
-    subsystems_on_state_dropped(n);
-    apply_abort_large_delete(n, ERR_LEADER_FAILED);
+    subsystems_on_state_machine_dropped(n);
+    large_delete_abort(n, ERR_LEADER_FAILED);
     bool recalled = subsystems_release_kv_references(
         n); /* done in transfer_advance_receiver, and nothing was pinned since */
     CHECK(recalled);
@@ -355,7 +355,7 @@ void transfer_advance_receiver(struct node *n)
         abort_receive(n, "a checkpoint is not needed any more", ERR_OK);
         return;
     }
-    subsystems_save_gauges(n);
+    subsystems_cache_gauge_values(n);
     r->phase = RECEIVE_CHECKING;
     submit_job(n, n->state.replica->writer, check_run, check_done);
 }

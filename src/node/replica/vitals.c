@@ -114,7 +114,7 @@ static void vote_on_clock(struct node *n)
             bases_ms[poll.n_bases++] = v->clock_base_ms;
         poll.electorate += v || can_be_asked(n, m->id) || n->machine.level >= MACHINE_LEVEL_VITALS;
     }
-    clock_update_vote_result(verdict, &poll);
+    clock_update_verdict_from_poll(verdict, &poll);
     loop_anchor_wall(n->loop, verdict->majority_base_ms,
                      verdict->has_majority ? CLOCK_TOLERANCE_MS : 0);
     log_clock_state(n, poll.own_base_ms);
@@ -201,7 +201,7 @@ static const char *explain_hand_over(enum fitness own)
                : "the disk is full: another member is to lead";
 }
 
-const char *replica_unfit_leader_reason(const struct node *n, uint64_t id)
+const char *replica_explain_why_member_cannot_lead(const struct node *n, uint64_t id)
 {
     const struct member_vitals *v = answer_of(n, id, FITNESS_VALID_MS);
     if (!v || v->fitness <= own_fitness(n) || v->fitness == UNFIT_STORE)

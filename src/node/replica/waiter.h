@@ -11,7 +11,7 @@
 
 struct machine_done;
 struct node;
-struct note;
+struct proposal_observer;
 struct reply;
 struct request;
 struct waiter;
@@ -24,9 +24,9 @@ struct waiter_ops {
     void (*read)(struct waiter *t, enum err e);
     void (*renewed)(struct waiter *t, int64_t lease, enum err e, int64_t ttl_s);
     void (*looked)(struct waiter *t, enum err e, int64_t ttl_ms);
-    /* Optional. Returns an object (struct note) that is told the proposal's outcome even if the
-     * waiter has timed out by then. */
-    struct note *(*note)(struct waiter *t, const struct request *r);
+    /* Optional. Returns an object (struct proposal_observer) that is told the proposal's outcome
+     * even if the waiter has timed out by then. */
+    struct proposal_observer *(*note)(struct waiter *t, const struct request *r);
     /* Optional. `unconfirmed` returns true if the client's credential may have been revoked without
      * this member knowing. The proposal then waits until the state is up to date, and `confirm`
      * checks the credential again; an error rejects the proposal. `confirm` must not propose
@@ -44,9 +44,9 @@ struct waiter {
 
 /* An observer of one proposal's outcome. The `end` callback is called once, and the struct is not
  * used afterwards. `done` lists the changes, or is NULL if nothing was applied. */
-struct note {
-    void (*end)(struct node *n, struct note *note, enum err e, const struct reply *reply,
-                const struct machine_done *done);
+struct proposal_observer {
+    void (*end)(struct node *n, struct proposal_observer *note, enum err e,
+                const struct reply *reply, const struct machine_done *done);
 };
 
 /* True if the waiter requires a leader and the cluster has had none for a while. t may be NULL. */

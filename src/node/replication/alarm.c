@@ -35,8 +35,8 @@ static struct raised *find_alarm(struct region *r, enum alarm_kind kind, struct 
     return NULL;
 }
 
-void alarms_raise(struct region *r, enum alarm_kind kind, struct span region, const char *format,
-                  ...)
+void region_alarms_raise(struct region *r, enum alarm_kind kind, struct span region,
+                         const char *format, ...)
 {
     struct raised *a = find_alarm(r, kind, region);
     va_list args;
@@ -62,8 +62,8 @@ void alarms_raise(struct region *r, enum alarm_kind kind, struct span region, co
              slog_quote(arena_text(&r->n->turn, buf_all(&a->text))));
 }
 
-void alarms_mark_persistent(struct region *r, enum alarm_kind kind, struct span region,
-                            struct span key, int64_t since_ms)
+void region_alarms_mark_persistent(struct region *r, enum alarm_kind kind, struct span region,
+                                   struct span key, int64_t since_ms)
 {
     struct raised *a = find_alarm(r, kind, region);
     if (!a)
@@ -87,7 +87,8 @@ void region_alarms_clear(struct region *r)
     VEC_CLOSE(&r->alarms.all, &r->n->alloc);
 }
 
-const struct region_alarm *alarms_list(const struct region *r, struct arena *arena, size_t *n)
+const struct region_alarm *region_alarms_list(const struct region *r, struct arena *arena,
+                                              size_t *n)
 {
     struct region_alarm *list = ARENA_ARRAY(arena, struct region_alarm, r->alarms.all.n + 1);
     for (*n = 0; *n < r->alarms.all.n; ++*n) {
@@ -111,11 +112,13 @@ static void check_health(struct region *r, struct span name, const struct verdic
     const struct regions *regions = r->n->machine.regions;
     /* Raise no health alarm about our own region if it was removed from the federation. The alarm's
      * text calls the problem temporary, but a removal is permanent. */
-    bool removed = regions_removal_reason(regions) && span_equal(name, regions_local_name(regions));
+    bool removed = regions_local_region_removal_reason(regions) &&
+                   span_equal(name, regions_local_name(regions));
     if (v->served && v->standing.health != REGION_IS_UP && !removed)
-        alarms_raise(r, v->standing.health == REGION_IS_DRAINING ? TROUBLE_DRAINED : TROUBLE_HEALTH,
-                     name, "%.*s is %s: %s", SPAN_ARG(name), region_health_name(v->standing.health),
-                     v->standing.reason);
+        region_alarms_raise(
+            r, v->standing.health == REGION_IS_DRAINING ? TROUBLE_DRAINED : TROUBLE_HEALTH, name,
+            "%.*s is %s: %s", SPAN_ARG(name), region_health_name(v->standing.health),
+            v->standing.reason);
 }
 
 /* Raises the alarm for two regions with different seal keys. The alarm names the region that cannot
@@ -124,12 +127,13 @@ static void raise_seal_alarm(struct region *r, const struct remote *x)
 {
     struct span self = regions_local_name(r->n->machine.regions);
     if (seal_is_unsealed(r->n))
-        alarms_raise(r, TROUBLE_SEAL, x->name, "%s has another seal key", x->channel.name);
+        region_alarms_raise(r, TROUBLE_SEAL, x->name, "%s has another seal key", x->channel.name);
     /* A sealed member raises the alarm only if it is the leader. A sealed follower cannot tell
      * which of the two regions has the wrong key. */
     else if (replica_is_leader(r->n))
-        alarms_raise(r, TROUBLE_SEAL, self,
-                     "The leader of %.*s is sealed: it lacks the current seal key", SPAN_ARG(self));
+        region_alarms_raise(r, TROUBLE_SEAL, self,
+                            "The leader of %.*s is sealed: it lacks the current seal key",
+                            SPAN_ARG(self));
 }
 
 /* Raises an alarm if a region can connect to us, but we cannot connect to it. Its heartbeats still
@@ -139,11 +143,12 @@ static void check_outbound(struct region *r, const struct remote *x)
     const struct channel *c = &x->channel;
     if (remote_region_is_alive(r, x) && x->heard_ms - x->reached_ms > ONE_WAY_MS &&
         !(c->up && region_conn_is_mid_frame(c->line)))
-        alarms_raise(r, TROUBLE_ONE_WAY, x->name,
-                     "%s sends heartbeats, but this region has been unable to connect to it and "
-                     "fetch its records for %lld s (%s)",
-                     c->name, (long long)(region_now_ms(r) - x->reached_ms) / 1000,
-                     x->error[0] ? x->error : "no response");
+        region_alarms_raise(
+            r, TROUBLE_ONE_WAY, x->name,
+            "%s sends heartbeats, but this region has been unable to connect to it and "
+            "fetch its records for %lld s (%s)",
+            c->name, (long long)(region_now_ms(r) - x->reached_ms) / 1000,
+            x->error[0] ? x->error : "no response");
 }
 
 static void check_remote(struct region *r, struct remote *x)
@@ -152,73 +157,80 @@ static void check_remote(struct region *r, struct remote *x)
     const char *name = x->channel.name;
     int64_t silent_ms = region_now_ms(r) - x->heard_ms;
     const struct remote *via = region_find_relay_to_target(r, x->name, 0);
-    if (region_find(region_active_table(r), x->name) < 0)
+    if (region_find_index_by_name(region_active_table(r), x->name) < 0)
         return;
     if (x->refusal && x->refusal != FEED_REFUSED_NOT_READY)
-        alarms_raise(r, TROUBLE_REFUSED, x->name, "%s refuses this region (%s)", name, x->error);
+        region_alarms_raise(r, TROUBLE_REFUSED, x->name, "%s refuses this region (%s)", name,
+                            x->error);
     else if (silent_ms > REGION_AWAY_MS && via)
-        alarms_raise(r, TROUBLE_LINK, x->name,
-                     "%s has been silent for %lld s (%s), but is reached through %s", name,
-                     (long long)silent_ms / 1000, x->error[0] ? x->error : "no heartbeat",
-                     via->channel.name);
+        region_alarms_raise(r, TROUBLE_LINK, x->name,
+                            "%s has been silent for %lld s (%s), but is reached through %s", name,
+                            (long long)silent_ms / 1000, x->error[0] ? x->error : "no heartbeat",
+                            via->channel.name);
     else if (silent_ms > REGION_AWAY_MS)
-        alarms_raise(r, TROUBLE_AWAY, x->name, "%s has been silent for %lld s (%s)", name,
-                     (long long)silent_ms / 1000, x->error[0] ? x->error : "it may have no leader");
+        region_alarms_raise(r, TROUBLE_AWAY, x->name, "%s has been silent for %lld s (%s)", name,
+                            (long long)silent_ms / 1000,
+                            x->error[0] ? x->error : "it may have no leader");
     else
         check_health(r, x->name, &x->verdict);
     check_outbound(r, x);
     if (!remote_region_is_alive(r, x) || x->epoch != region_active_table(r)->epoch)
         return;
     if (s.forked)
-        alarms_raise(r, TROUBLE_FORKED, x->name, "%s has other records under the same numbers",
-                     name);
+        region_alarms_raise(r, TROUBLE_FORKED, x->name,
+                            "%s has other records under the same numbers", name);
     if (s.differs)
-        alarms_raise(r, TROUBLE_DIFFERS, x->name,
-                     "%s has applied the same records as this region, but has other data", name);
+        region_alarms_raise(r, TROUBLE_DIFFERS, x->name,
+                            "%s has applied the same records as this region, but has other data",
+                            name);
     if (s.clock_ahead)
-        alarms_raise(r, TROUBLE_CLOCK_AHEAD, x->name,
-                     "The comparison with %s waits: its stamps are ahead of the clock here", name);
+        region_alarms_raise(r, TROUBLE_CLOCK_AHEAD, x->name,
+                            "The comparison with %s waits: its stamps are ahead of the clock here",
+                            name);
     if (s.other_seal)
         raise_seal_alarm(r, x);
     if (s.auth != auth_enabled(r->n->machine.auth))
-        alarms_raise(r, TROUBLE_AUTH, x->name, "Authentication is %s in %s, but not here",
-                     s.auth ? "on" : "off", name);
+        region_alarms_raise(r, TROUBLE_AUTH, x->name, "Authentication is %s in %s, but not here",
+                            s.auth ? "on" : "off", name);
 }
 
 static void check_gossip(struct region *r, const struct channel *c)
 {
     if (c->word_err == ERR_REGION_SPLIT)
-        alarms_raise(r, TROUBLE_SPLIT, span_text(c->name),
-                     "%s and this region changed the region table while they were apart", c->name);
+        region_alarms_raise(r, TROUBLE_SPLIT, span_text(c->name),
+                            "%s and this region changed the region table while they were apart",
+                            c->name);
     else if (c->word_err == ERR_FORMAT || c->word_err == ERR_CORRUPT)
-        alarms_raise(r, c->word_err == ERR_FORMAT ? TROUBLE_RELEASE : TROUBLE_DAMAGED,
-                     span_text(c->name), "The region table of %s cannot be read", c->name);
+        region_alarms_raise(r, c->word_err == ERR_FORMAT ? TROUBLE_RELEASE : TROUBLE_DAMAGED,
+                            span_text(c->name), "The region table of %s cannot be read", c->name);
 }
 
 static bool is_unreachable(const struct region *r, struct span home, uint32_t group)
 {
     const struct region_table *t = region_active_table(r);
     uint32_t mask = UINT32_C(1) << (region_group_find(t, group) - t->groups);
-    return region_find(t, home) < 0 || (region_ms_since_heartbeat(r->n, home) > REGION_AWAY_MS &&
-                                        !region_find_relay_to_target(r, home, mask));
+    return region_find_index_by_name(t, home) < 0 ||
+           (region_ms_since_heartbeat(r->n, home) > REGION_AWAY_MS &&
+            !region_find_relay_to_target(r, home, mask));
 }
 
 static void check_homes(struct region *r, const struct region_table *t)
 {
     struct span users = region_get_key_placement(r->n->machine.regions, SPAN("confman/")).home;
-    if (users.len && trust_has_expired(r))
-        alarms_raise(r, TROUBLE_TRUST, users,
-                     "The copy of the users and roles of %.*s is older than --region-trust",
-                     SPAN_ARG(users));
+    if (users.len && replicated_auth_has_expired(r))
+        region_alarms_raise(r, TROUBLE_TRUST, users,
+                            "The copy of the users and roles of %.*s is older than --region-trust",
+                            SPAN_ARG(users));
     for (size_t i = 0; i < t->n_rules; i++) {
         struct span home = region_get_prefix_home(r, &t->rules[i]), prefix = t->rules[i].prefix;
         if (t->rules[i].kind == REGION_HOME &&
-            region_in_group(t, region_own_name(r), t->rules[i].group) &&
+            region_is_in_replication_group(t, region_own_name(r), t->rules[i].group) &&
             is_unreachable(r, home, t->rules[i].group))
-            alarms_raise(r, TROUBLE_HOME_AWAY, home,
-                         "%.*s is away and is the home of %.*s, so %s cannot be changed",
-                         SPAN_ARG(home), SPAN_ARG(prefix),
-                         span_is(prefix, "confman/") ? "configs, flags and secrets" : "those keys");
+            region_alarms_raise(r, TROUBLE_HOME_AWAY, home,
+                                "%.*s is away and is the home of %.*s, so %s cannot be changed",
+                                SPAN_ARG(home), SPAN_ARG(prefix),
+                                span_is(prefix, "confman/") ? "configs, flags and secrets"
+                                                            : "those keys");
     }
 }
 
@@ -227,26 +239,28 @@ static void check_flag_overrides(struct region *r)
     int64_t count = kv_count(r->n->machine.kv, ROLLOUT_OVERRIDES,
                              kv_prefix_end(ROLLOUT_OVERRIDES, &r->n->turn));
     if (count)
-        alarms_raise(r, TROUBLE_FLAG_OVERRIDE, region_own_name(r),
-                     "Flags that are switched off in this region only: %lld", (long long)count);
+        region_alarms_raise(r, TROUBLE_FLAG_OVERRIDE, region_own_name(r),
+                            "Flags that are switched off in this region only: %lld",
+                            (long long)count);
 }
 
 static void check_proposal(struct region *r)
 {
     const struct region_table *next = regions_proposed_table(r->n->machine.regions);
-    uint32_t awaited = regions_pending_ack_mask(r->n->machine.regions);
-    const struct region_rule *target = &region_active_table(r)->target;
+    uint32_t awaited = regions_get_mask_of_missing_table_acks(r->n->machine.regions);
+    const struct region_prefix_rule *target = &region_active_table(r)->target;
     if ((!awaited && !target->prefix.len) || !r->alarms.proposed_ms)
         r->alarms.proposed_ms = region_now_ms(r);
     if (target->prefix.len && region_now_ms(r) - r->alarms.proposed_ms > PENDING_MS)
-        alarms_raise(r, TROUBLE_PENDING, target->founder,
-                     "%.*s is being changed and cannot be written; a region is away or behind",
-                     SPAN_ARG(target->prefix));
+        region_alarms_raise(
+            r, TROUBLE_PENDING, target->founder,
+            "%.*s is being changed and cannot be written; a region is away or behind",
+            SPAN_ARG(target->prefix));
     for (size_t i = 0; next && i < next->n_regions; i++)
         if (awaited >> i & 1 && region_now_ms(r) - r->alarms.proposed_ms > PENDING_MS)
-            alarms_raise(r, TROUBLE_PENDING, next->regions[i].name,
-                         "A change of the region table waits for %.*s",
-                         SPAN_ARG(next->regions[i].name));
+            region_alarms_raise(r, TROUBLE_PENDING, next->regions[i].name,
+                                "A change of the region table waits for %.*s",
+                                SPAN_ARG(next->regions[i].name));
 }
 
 static void check_self(struct region *r)
@@ -261,38 +275,41 @@ static void check_self(struct region *r)
     }
     r->repaired = repaired;
     if (recent(r, r->alarms.repaired_ms))
-        alarms_raise(r, TROUBLE_REPAIRED, self, "Repairs have found %llu entries that differed",
-                     (unsigned long long)n->metrics.region_repaired);
+        region_alarms_raise(r, TROUBLE_REPAIRED, self,
+                            "Repairs have found %llu entries that differed",
+                            (unsigned long long)n->metrics.region_repaired);
     if (recent(r, r->alarms.outbox_ms))
-        alarms_raise(r, TROUBLE_OUTBOX, self, "The outbox lost a block (%s)", r->alarms.outbox_why);
-    if (regions_removal_reason(n->machine.regions))
-        alarms_raise(r, TROUBLE_REMOVED, self, "The other regions have removed this one");
+        region_alarms_raise(r, TROUBLE_OUTBOX, self, "The outbox lost a block (%s)",
+                            r->alarms.outbox_why);
+    if (regions_local_region_removal_reason(n->machine.regions))
+        region_alarms_raise(r, TROUBLE_REMOVED, self, "The other regions have removed this one");
     /* Do not report the lost home lease on a standby cluster. The alarm advises removing the
      * unreachable regions, and doing that from a standby would split the federation. */
     if (region_home_lease_state(n) == REGION_LEASE_LOST && !standby_mode_is_on(r))
-        alarms_raise(r, TROUBLE_FENCED, self,
-                     "This home refuses writes, because it cannot reach a majority of regions and "
-                     "another region may take over");
+        region_alarms_raise(
+            r, TROUBLE_FENCED, self,
+            "This home refuses writes, because it cannot reach a majority of regions and "
+            "another region may take over");
     if (clock_skew_blocks_writes(r))
-        alarms_raise(r, TROUBLE_CLOCK_SKEW, self,
-                     "The leader's clock differs from most others by more than a second");
+        region_alarms_raise(r, TROUBLE_CLOCK_SKEW, self,
+                            "The leader's clock differs from most others by more than a second");
     if (!r->term || !r->synced.no_source)
         r->alarms.sourced_ms = region_now_ms(r);
     else if (region_now_ms(r) - r->alarms.sourced_ms > PENDING_MS)
-        alarms_raise(r, TROUBLE_NO_SOURCE, self,
-                     "This region must catch up, and none can serve it");
+        region_alarms_raise(r, TROUBLE_NO_SOURCE, self,
+                            "This region must catch up, and none can serve it");
     if ((int64_t)tombstones >= n->params.region_tombstones_max / 2)
-        alarms_raise(r, TROUBLE_TOMBSTONES, self, "%zu deletions wait for other regions",
-                     tombstones);
+        region_alarms_raise(r, TROUBLE_TOMBSTONES, self, "%zu deletions wait for other regions",
+                            tombstones);
     if (region_conflict_count(r) >= n->params.region_conflicts_max / 2)
-        alarms_raise(r, TROUBLE_CONFLICTS, self, "%lld conflicts are kept",
-                     (long long)region_conflict_count(r));
+        region_alarms_raise(r, TROUBLE_CONFLICTS, self, "%lld conflicts are kept",
+                            (long long)region_conflict_count(r));
 }
 
-void alarms_check(struct region *r)
+void region_alarms_check(struct region *r)
 {
     if (region_active_table(r) &&
-        regions_removal_reason(r->n->machine.regions) != REGION_END_LEFT) {
+        regions_local_region_removal_reason(r->n->machine.regions) != REGION_END_LEFT) {
         data_loss_raise_alarms(r);
         for (size_t i = 0; i < r->remotes.n; i++)
             check_remote(r, r->remotes.items[i]);
@@ -305,7 +322,7 @@ void alarms_check(struct region *r)
             check_health(r, region_own_name(r), &r->verdict);
         check_self(r);
         standby_raise_alarms(r);
-        receivers_raise_alarms(r);
+        stream_receivers_raise_alarms(r);
     }
     for (size_t i = r->alarms.all.n; i-- > 0;) {
         struct raised *a = r->alarms.all.items[i];

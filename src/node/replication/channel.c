@@ -18,7 +18,7 @@ static void channel_down(struct region *r, struct channel *c)
     stream_sender_close(r, c);
     if (!c->remote)
         return;
-    receivers_on_disconnect(r, c->remote);
+    stream_receivers_on_disconnect(r, c->remote);
     forwarded_requests_on_disconnect(r, c);
     if (!c->member)
         region_sync_on_disconnect(r->sync, c->remote->name);
@@ -90,9 +90,9 @@ void region_channel_send_frame(struct region *r, struct channel *c, const struct
 bool region_channel_is_trusted(const struct region *r, const struct channel *c)
 {
     const struct region_table *t = region_active_table(r);
-    return c->member ||
-           (t && t->federation == c->federation && region_find(t, span_text(c->name)) >= 0 &&
-            c->origin && !region_find_retired_writer_id(t, 0, c->origin) && !standby_mode_is_on(r));
+    return c->member || (t && t->federation == c->federation &&
+                         region_find_index_by_name(t, span_text(c->name)) >= 0 && c->origin &&
+                         !region_find_retired_writer_id(t, 0, c->origin) && !standby_mode_is_on(r));
 }
 
 /* ---- the handshake ---- */
@@ -152,7 +152,7 @@ static void on_hello(struct region *r, struct line *l, const struct feed_hello *
 {
     enum feed_refusal reason = validate_hello(r, h);
     if (reason) {
-        struct feed_refuse no = { (uint8_t)reason, span_text(feed_refusal_text(reason)) };
+        struct feed_refuse no = { (uint8_t)reason, span_text(feed_refusal_reason_to_text(reason)) };
         send_on(r, l, &(struct feed_frame){ FEED_REFUSE, .refuse = no });
         region_conn_flush(l);
         region_conn_disconnect(l, "it was refused");
@@ -173,7 +173,7 @@ static bool on_hello_reply(struct region *r, struct remote *x, const struct feed
 {
     if (f->type == FEED_REFUSE) {
         x->refusal = f->refuse.reason;
-        region_conn_disconnect(x->channel.line, feed_refusal_text(x->refusal));
+        region_conn_disconnect(x->channel.line, feed_refusal_reason_to_text(x->refusal));
         return true;
     }
     if (f->type != FEED_WELCOME || f->welcome.version < FEED_VERSION_MIN ||
@@ -195,16 +195,16 @@ static bool dispatch_outbound(struct region *r, struct remote *x, const struct f
 {
     switch ((int)f->type) {
     case FEED_BATCH:
-        receiver_on_batch(r, x, &f->batch);
+        stream_receiver_on_batch(r, x, &f->batch);
         return true;
     case FEED_GONE:
-        receiver_on_records_missing(r, x, f->gone.id);
+        stream_receiver_on_records_missing(r, x, f->gone.id);
         return true;
     case FEED_ANSWER:
         region_on_forwarded_response(r, x->channel.id, &f->answer);
         return true;
     case FEED_VOTE:
-        quorum_on_vote(r, x, &f->vote);
+        replication_on_quorum_vote(r, x, &f->vote);
         return true;
     case FEED_REPLY:
         region_sync_on_reply(r->sync, x->name, f->reply.bytes);
@@ -224,7 +224,7 @@ static bool dispatch_inbound(struct region *r, struct channel *c, const struct f
         stream_sender_on_frame(r, c, f);
         return true;
     case FEED_POLL:
-        quorum_on_vote_request(r, c, &f->poll);
+        replication_on_quorum_vote_request(r, c, &f->poll);
         return true;
     case FEED_TABLE_RELAY:
         region_table_relay_on_frame(r, c, &f->table_relay);
@@ -274,7 +274,7 @@ static bool dispatch(struct region *r, struct channel *c, const struct feed_fram
 static void on_frame(struct node *n, struct line *l, struct span bytes)
 {
     struct region *r = n->state.region;
-    struct region_probe *probe = region_ping_find_by_conn(r, l);
+    struct region_ping *probe = region_ping_find_by_conn(r, l);
     struct feed_frame f;
     n->metrics.region_received_bytes += bytes.len;
     if (feed_decode_frame(bytes, &f) != ERR_OK)
@@ -291,7 +291,7 @@ static void on_frame(struct node *n, struct line *l, struct span bytes)
 static void on_down(struct node *n, struct line *l, const char *why)
 {
     struct region *r = n->state.region;
-    struct region_probe *probe = region_ping_find_by_conn(r, l);
+    struct region_ping *probe = region_ping_find_by_conn(r, l);
     struct channel *c = probe ? NULL : l->owner;
     if (probe) {
         region_ping_on_disconnect(probe, why);
@@ -304,4 +304,4 @@ static void on_down(struct node *n, struct line *l, const char *why)
     }
 }
 
-const struct lines_events channel_events = { on_up, on_frame, on_down };
+const struct region_conn_callbacks channel_events = { on_up, on_frame, on_down };

@@ -6,7 +6,7 @@ struct unconfirmed {
     uint64_t origin, next, last;
 };
 
-struct region_inquiry {
+struct unreplicated_writes_query {
     struct arena arena;
     struct region_exposure answer;
     VEC(struct unconfirmed) ranges;
@@ -31,7 +31,7 @@ static uint64_t highest_elsewhere(const struct region *r, struct span lost, uint
         struct span name = t->regions[i].name;
         const struct remote *x = remote_region_find(r, name);
         uint64_t has = stable;
-        if (span_equal(name, lost) || !region_in_group(t, name, group))
+        if (span_equal(name, lost) || !region_is_in_replication_group(t, name, group))
             continue;
         if (span_equal(name, region_own_name(r)))
             has = region_last_applied(r, group, origin);
@@ -43,7 +43,7 @@ static uint64_t highest_elsewhere(const struct region *r, struct span lost, uint
     return most;
 }
 
-static void count_exposed(struct region *r, struct region_inquiry *q, struct span lost,
+static void count_exposed(struct region *r, struct unreplicated_writes_query *q, struct span lost,
                           uint32_t group)
 {
     bool self = span_equal(lost, region_own_name(r));
@@ -57,7 +57,7 @@ static void count_exposed(struct region *r, struct region_inquiry *q, struct spa
     const struct region_vector *has =
         self ? region_applied_version_vector(r->n->machine.region, group) : &p->has;
     for (size_t i = 0; i < has->n; i++) {
-        struct region_dot d = has->items[i];
+        struct region_record_id d = has->items[i];
         struct unconfirmed u = { group, d.origin, highest_elsewhere(r, lost, group, d.origin) + 1,
                                  d.number };
         struct span writer = region_name_for_writer_id(region_active_table(r), d.origin);
@@ -72,29 +72,30 @@ static void count_exposed(struct region *r, struct region_inquiry *q, struct spa
     }
 }
 
-struct region_inquiry *region_find_unreplicated_writes(struct node *n, struct span region,
-                                                       size_t writes_max,
-                                                       region_exposure_callback *done,
-                                                       void *context)
+struct unreplicated_writes_query *
+unreplicated_writes_query_start(struct node *n, struct span region, size_t writes_max,
+                                region_exposure_callback *done, void *context)
 {
     struct region *r = n->state.region;
     const struct region_table *t = region_active_table(r);
-    struct region_inquiry *q = mem_alloc(&n->alloc, sizeof(*q));
-    *q = (struct region_inquiry){ .writes_max = writes_max, .done = done, .context = context };
+    struct unreplicated_writes_query *q = mem_alloc(&n->alloc, sizeof(*q));
+    *q = (struct unreplicated_writes_query){ .writes_max = writes_max,
+                                             .done = done,
+                                             .context = context };
     arena_open(&q->arena, &n->alloc);
     q->answer.complete = true;
     q->answer.age_ms = region_ms_since_heartbeat(n, region);
-    if (!t || region_find(t, region) < 0)
+    if (!t || region_find_index_by_name(t, region) < 0)
         q->answer.err = t ? ERR_REGION_UNKNOWN : ERR_REGION_NONE;
     for (size_t i = 0; t && i < t->n_groups; i++)
-        if (region_in_group(t, region, t->groups[i].id))
+        if (region_is_in_replication_group(t, region, t->groups[i].id))
             count_exposed(r, q, region, t->groups[i].id);
     VEC_PUSH(&r->inquiries, &n->alloc, q);
     region_schedule_work(r, 0);
     return q;
 }
 
-void region_cancel_unreplicated_query(struct node *n, struct region_inquiry *q)
+void unreplicated_writes_query_cancel(struct node *n, struct unreplicated_writes_query *q)
 {
     q->done = NULL;
     region_schedule_work(n->state.region, 0);
@@ -110,8 +111,8 @@ static struct span key_of(const struct region_op *op)
 }
 
 /* Adds the record's writes to the list. Returns false if the list is full. */
-static bool list_record(struct region *r, struct region_inquiry *q, const struct unconfirmed *u,
-                        const struct region_record *rec)
+static bool list_record(struct region *r, struct unreplicated_writes_query *q,
+                        const struct unconfirmed *u, const struct region_record *rec)
 {
     for (size_t i = 0; i < rec->n_ops; i++) {
         const struct region_op *op = &rec->ops[i];
@@ -135,10 +136,10 @@ static bool list_record(struct region *r, struct region_inquiry *q, const struct
 }
 
 /* Lists the writes in one block of the outbox. */
-static void list_next_block(struct region *r, struct region_inquiry *q)
+static void list_next_block(struct region *r, struct unreplicated_writes_query *q)
 {
     struct unconfirmed *u = &q->ranges.items[q->range];
-    struct region_dot from = { u->origin, u->next };
+    struct region_record_id from = { u->origin, u->next };
     struct span records = SPAN_NONE, bytes;
     struct region_record rec;
     size_t n;
@@ -160,7 +161,7 @@ static void list_next_block(struct region *r, struct region_inquiry *q)
     region_schedule_work(r, 0);
 }
 
-static void inquiry_free(struct region *r, struct region_inquiry *q)
+static void inquiry_free(struct region *r, struct unreplicated_writes_query *q)
 {
     arena_close(&q->arena);
     VEC_CLOSE(&q->ranges, &r->n->alloc);
@@ -168,10 +169,10 @@ static void inquiry_free(struct region *r, struct region_inquiry *q)
     mem_free(&r->n->alloc, q, sizeof(*q));
 }
 
-void unreplicated_queries_advance(struct region *r)
+void unreplicated_writes_queries_advance(struct region *r)
 {
     for (size_t i = r->inquiries.n; i-- > 0;) {
-        struct region_inquiry *q = r->inquiries.items[i];
+        struct unreplicated_writes_query *q = r->inquiries.items[i];
         if (q->done && q->range < q->ranges.n) {
             list_next_block(r, q);
             continue;
@@ -185,7 +186,7 @@ void unreplicated_queries_advance(struct region *r)
     }
 }
 
-void unreplicated_queries_close(struct region *r)
+void unreplicated_writes_queries_close(struct region *r)
 {
     for (size_t i = 0; i < r->inquiries.n; i++)
         inquiry_free(r, r->inquiries.items[i]);

@@ -162,7 +162,8 @@ struct region_health_status region_health_status(const struct node *n, struct sp
 {
     const struct region *r = n->state.region;
     const struct remote *x = remote_region_find(r, name);
-    bool listed = x && region_active_table(r) && region_find(region_active_table(r), name) >= 0;
+    bool listed =
+        x && region_active_table(r) && region_find_index_by_name(region_active_table(r), name) >= 0;
     const struct verdict *v = listed                                 ? &x->verdict
                               : span_equal(name, region_own_name(r)) ? &r->verdict
                                                                      : NULL;

@@ -49,17 +49,18 @@ static enum feed_state own_state(const struct region *r)
     const struct region_table *t = region_active_table(r);
     if (!t)
         return FEED_JOINING;
-    if (regions_removal_reason(m->regions))
+    if (regions_local_region_removal_reason(m->regions))
         return FEED_OUT;
     if (regions_writer_id_change_reason(m->regions) || standby_mode_is_on(r))
         return FEED_RECOVERING;
-    if (regions_is_drained(m->regions))
+    if (regions_local_region_is_drained(m->regions))
         return FEED_DRAINED;
     for (size_t i = 0; i < t->n_rules; i++) {
-        const struct region_rule *rule = &t->rules[i];
-        if (!region_in_group(t, region_own_name(r), rule->group))
+        const struct region_prefix_rule *rule = &t->rules[i];
+        if (!region_is_in_replication_group(t, region_own_name(r), rule->group))
             continue;
-        if (regions_is_joining(m->regions, rule->group) || !regions_get_home(m->regions, rule).open)
+        if (regions_local_region_is_joining_group(m->regions, rule->group) ||
+            !regions_get_home_region_status(m->regions, rule).open)
             return FEED_JOINING;
         if (region_is_catching_up(m->region, rule->group))
             return FEED_RECOVERING;
@@ -72,8 +73,8 @@ static void send_vectors(struct region *r, struct channel *c)
     const struct region_table *t = region_active_table(r);
     for (size_t i = 0; t && i < t->n_groups; i++) {
         uint32_t group = t->groups[i].id;
-        if (!region_in_group(t, span_text(c->name), group) ||
-            !region_in_group(t, region_own_name(r), group))
+        if (!region_is_in_replication_group(t, span_text(c->name), group) ||
+            !region_is_in_replication_group(t, region_own_name(r), group))
             continue;
         buf_reset(&r->scratch);
         region_vector_encode(region_applied_version_vector(r->n->machine.region, group),
@@ -95,7 +96,7 @@ static void send_progress_of_others(struct region *r, struct channel *c)
             const struct progress *p = &x->groups.items[k];
             struct feed_progress f = { x->name, p->group, (uint64_t)(region_now_ms(r) - p->told_ms),
                                        p->told.origin, p->told.number };
-            if (region_in_group(t, span_text(c->name), p->group))
+            if (region_is_in_replication_group(t, span_text(c->name), p->group))
                 region_channel_send_frame(r, c,
                                           &(struct feed_frame){ FEED_PROGRESS, .progress = f });
         }
@@ -140,7 +141,7 @@ void region_heartbeat_send(struct region *r, struct channel *c)
     if (!c->member && standby_mode_is_on(r)) {
         h.age_ms = REGION_NEVER_MS;
         h.origin = 0;
-        h.fault = (uint8_t)standby_get_fault_code(r);
+        h.fault = (uint8_t)standby_get_replication_error_code(r);
     }
     bool speaks = !c->member && !h.drills && !c->drills && h.age_ms <= REGION_AWAY_MS;
     if (speaks)
@@ -197,7 +198,8 @@ static bool is_empty_cluster(const struct region *r, struct channel *c,
                              const struct feed_heartbeat *h)
 {
     const struct region_table *t = region_active_table(r);
-    if (h->epoch || !t || !c->remote || c->member || region_find(t, c->remote->name) < 0)
+    if (h->epoch || !t || !c->remote || c->member ||
+        region_find_index_by_name(t, c->remote->name) < 0)
         return false;
     c->current = false;
     if (region_now_ms(r) - c->remote->heard_ms > REGION_AWAY_MS)
@@ -294,11 +296,11 @@ void region_heartbeat_on_frame(struct region *r, struct channel *c, const struct
 static void update_staleness(const struct region *r, struct progress *p)
 {
     const struct region_state *s = r->n->machine.region;
-    struct region_dot last = p->told;
+    struct region_record_id last = p->told;
     if (region_last_applied(r, p->group, last.origin) >= last.number)
         p->complete_ms = p->told_ms;
     else if (region_last_applied(r, p->group, p->awaited.origin) >=
-             region_dependency_record_number(s, p->group, p->awaited))
+             region_required_record_for_dependency(s, p->group, p->awaited))
         p->complete_ms = p->awaited_ms;
     else
         return;
@@ -320,14 +322,14 @@ void region_on_progress_frame(struct region *r, const struct channel *c,
     struct remote *x = remote_region_find(r, f->region);
     if (!x || !t || !c->current || !c->clock_ms || !region_channel_is_trusted(r, c) ||
         f->group > UINT32_MAX || f->age_ms >= REGION_NEVER_MS ||
-        !region_in_group(t, x->name, (uint32_t)f->group) ||
-        t->regions[region_find(t, x->name)].origin != f->origin)
+        !region_is_in_replication_group(t, x->name, (uint32_t)f->group) ||
+        t->regions[region_find_index_by_name(t, x->name)].origin != f->origin)
         return;
     struct progress *p = find_or_add_progress(r, x, (uint32_t)f->group);
     int64_t at_ms = region_now_ms(r) - (int64_t)f->age_ms - c->delay_ms;
     if (p->told_ms && at_ms <= p->told_ms)
         return;
-    p->told = (struct region_dot){ f->origin, f->number };
+    p->told = (struct region_record_id){ f->origin, f->number };
     p->told_ms = at_ms;
     update_staleness(r, p);
 }
@@ -339,7 +341,8 @@ void region_on_version_vector_frame(struct region *r, struct channel *c,
     struct remote *x = c->current ? represented_region(r, c) : NULL;
     struct span in = v->vector;
     struct region_vector has;
-    if (!x || !t || v->group > UINT32_MAX || !region_in_group(t, x->name, (uint32_t)v->group) ||
+    if (!x || !t || v->group > UINT32_MAX ||
+        !region_is_in_replication_group(t, x->name, (uint32_t)v->group) ||
         v->age_ms > REGION_AWAY_MS)
         return;
     if (!region_vector_decode(&in, &r->n->turn, &has) || in.len) {
@@ -351,7 +354,7 @@ void region_on_version_vector_frame(struct region *r, struct channel *c,
     for (size_t i = 0; i < has.n; i++)
         region_vector_set(&p->has, &r->n->alloc, has.items[i].origin, has.items[i].number);
     p->told_ms = region_now_ms(r) - (int64_t)v->age_ms - c->delay_ms;
-    p->told = (struct region_dot){ x->origin, region_vector_get(&p->has, x->origin) };
+    p->told = (struct region_record_id){ x->origin, region_vector_get(&p->has, x->origin) };
     update_staleness(r, p);
 }
 
@@ -376,7 +379,7 @@ static void evaluate_gossip(struct region *r, struct channel *c)
     /* The result of the proposal is ignored, because the gossip message is evaluated again every
      * second. */
     if (replica_is_leader(r->n) || !x || !x->channel.current || (!c->remote && c->recovering))
-        region_propose_with_cluster_id(r, word, c->federation, NULL);
+        region_propose_command_with_cluster_id(r, word, c->federation, NULL);
 }
 
 void region_send_due_heartbeats(struct region *r)

@@ -39,11 +39,13 @@ static uint64_t hash_homes(const struct region *r, struct span home, struct span
     const struct region_table *t = region_active_table(r);
     uint64_t hash = 0;
     for (size_t i = 0; t && i < t->n_rules; i++) {
-        const struct region_rule *rule = &t->rules[i];
+        const struct region_prefix_rule *rule = &t->rules[i];
         if (rule->kind == REGION_HOME && span_equal(region_get_prefix_home(r, rule), home) &&
-            region_in_group(t, witness, rule->group) && region_in_group(t, home, rule->group))
-            hash = hash_bytes_xxh3(rule->prefix,
-                                   hash + regions_get_home(r->n->machine.regions, rule).turn) |
+            region_is_in_replication_group(t, witness, rule->group) &&
+            region_is_in_replication_group(t, home, rule->group))
+            hash = hash_bytes_xxh3(
+                       rule->prefix,
+                       hash + regions_get_home_region_status(r->n->machine.regions, rule).turn) |
                    1;
     }
     return hash;
@@ -55,8 +57,9 @@ static bool any_region_takes_homes(const struct region *r)
 {
     bool any = r->n->params.region_failover_seconds != 0;
     for (size_t i = 0; i < r->remotes.n; i++)
-        any = any || (r->remotes.items[i]->takes_homes &&
-                      region_find(region_active_table(r), r->remotes.items[i]->name) >= 0);
+        any = any ||
+              (r->remotes.items[i]->takes_homes &&
+               region_find_index_by_name(region_active_table(r), r->remotes.items[i]->name) >= 0);
     return any;
 }
 
@@ -100,7 +103,7 @@ static bool awaits_rollback_check(struct region *r)
     bool awaits = false;
     for (size_t i = 0; i < r->remotes.n; i++) {
         struct remote *x = r->remotes.items[i];
-        if (x->saw_no_rollback || region_find(region_active_table(r), x->name) < 0)
+        if (x->saw_no_rollback || region_find_index_by_name(region_active_table(r), x->name) < 0)
             continue;
         x->saw_no_rollback = x->ever_heard && !region_sync_peer_is_ahead(r->sync, x->name);
         awaits = awaits ||
@@ -120,7 +123,7 @@ static bool can_be_fenced(const struct region *r)
 {
     return regions_are_all_upgraded(r->n->machine.regions) &&
            region_active_table(r)->n_regions >= FENCED_REGIONS_MIN &&
-           !regions_removal_reason(r->n->machine.regions);
+           !regions_local_region_removal_reason(r->n->machine.regions);
 }
 
 /* Resets the lease if the set of prefixes whose home is this region has changed. */
@@ -147,7 +150,7 @@ static size_t count_confirmations(const struct region *r, int64_t at_ms)
     size_t count = 1;
     for (size_t i = 0; i < r->remotes.n; i++)
         count += r->remotes.items[i]->confirmed_until_ms > at_ms &&
-                 region_find(t, r->remotes.items[i]->name) >= 0;
+                 region_find_index_by_name(t, r->remotes.items[i]->name) >= 0;
     return count;
 }
 
@@ -222,7 +225,7 @@ void home_lease_on_request(struct region *r, struct channel *c, const struct fee
 {
     struct feed_grant g = { f->sent_ms, region_local_staleness_ms(r->n) };
     if (!c->member && region_channel_is_trusted(r, c) && !region_partition_drill_is_active(r) &&
-        !regions_removal_reason(r->n->machine.regions) && g.age_ms < HOME_LEASE_MS &&
+        !regions_local_region_removal_reason(r->n->machine.regions) && g.age_ms < HOME_LEASE_MS &&
         f->homes == hash_homes(r, span_text(c->name), region_own_name(r)))
         region_channel_send_frame(r, c, &(struct feed_frame){ FEED_GRANT, .grant = g });
 }

@@ -13,7 +13,7 @@ static const enum alarm_kind alarm_of[LOSSES] = { TROUBLE_LOST,         TROUBLE_
                                                   TROUBLE_UNVERIFIED,   TROUBLE_DOUBTFUL_COPY,
                                                   TROUBLE_OVERRIDE_LOST };
 
-static struct span key_of(struct region *r, enum loss loss, struct span region)
+static struct span key_of(struct region *r, enum data_loss_kind loss, struct span region)
 {
     return arena_format_span(&r->n->turn, LOSS_KEYS "%.*s/%d", SPAN_ARG(region), (int)loss);
 }
@@ -55,7 +55,8 @@ static const char *describe(const struct unsaved_loss *u, struct arena *arena)
 
 /* ---- detecting ---- */
 
-void data_loss_record(struct region *r, enum loss loss, struct span region, uint64_t count)
+void data_loss_record_event(struct region *r, enum data_loss_kind loss, struct span region,
+                            uint64_t count)
 {
     struct unsaved_loss u = {
         .loss = loss,
@@ -77,37 +78,37 @@ void data_loss_detect(struct region *r)
     bool forked =
         r->term && regions_writer_id_change_reason(r->n->machine.regions) == REGION_END_FORKED;
     if (forked && !r->alarms.forked)
-        data_loss_record(r, LOSS_ROLLED_BACK, region_own_name(r), 0);
+        data_loss_record_event(r, LOSS_ROLLED_BACK, region_own_name(r), 0);
     r->alarms.forked = forked;
     for (size_t i = 0; i < r->remotes.n; i++) {
         struct remote *x = r->remotes.items[i];
         struct region_peer_status s = region_sync_get_peer_status(r->sync, x->name);
         if (s.lost > x->lost)
-            data_loss_record(r, LOSS_LOST, x->name, s.lost);
+            data_loss_record_event(r, LOSS_LOST, x->name, s.lost);
         if (s.left_behind > x->left_behind)
-            data_loss_record(r, LOSS_LEFT_BEHIND, x->name, s.left_behind);
+            data_loss_record_event(r, LOSS_LEFT_BEHIND, x->name, s.left_behind);
         x->lost = s.lost;
         x->left_behind = s.left_behind;
     }
 }
 
-bool region_table_awaits_data_loss_alarm(struct region *r, struct span gossip)
+bool region_delay_new_table_for_data_loss_alarm(struct region *r, struct span gossip)
 {
     const struct region_table *own = region_active_table(r);
     uint64_t origin = regions_local_writer_id(r->n->machine.regions);
     struct region_table t, next;
     if (!own || !regions_gossip_decode_tables(gossip, &r->n->turn, &t, &next) ||
         t.epoch <= own->epoch || region_find_by_writer_id(&t, origin) >= 0 ||
-        !region_sync_would_lose_deletions(r->sync, gossip) ||
+        !region_sync_new_table_would_undo_deletions(r->sync, gossip) ||
         kv_get(r->n->machine.kv, key_of(r, LOSS_FORGOTTEN, region_own_name(r)), 0))
         return false;
-    data_loss_record(r, LOSS_FORGOTTEN, region_own_name(r), 0);
+    data_loss_record_event(r, LOSS_FORGOTTEN, region_own_name(r), 0);
     return true;
 }
 
 /* ---- storing ---- */
 
-static void put_alarm(struct node *n, struct txn *t, struct span key, enum loss loss,
+static void put_alarm(struct node *n, struct txn *t, struct span key, enum data_loss_kind loss,
                       struct span region, const char *text)
 {
     struct buf value;
@@ -170,8 +171,8 @@ static bool raise_stored(void *context, struct span key, const struct kv_version
         return false;
     if (span_u8(&text, &loss) && loss < LOSSES && span_whole(&text, &wall_ms) &&
         span_sized(&text, REGION_NAME_MAX, &region)) {
-        alarms_raise(context, alarm_of[loss], region, "%.*s", SPAN_ARG(text));
-        alarms_mark_persistent(context, alarm_of[loss], region, key, wall_ms);
+        region_alarms_raise(context, alarm_of[loss], region, "%.*s", SPAN_ARG(text));
+        region_alarms_mark_persistent(context, alarm_of[loss], region, key, wall_ms);
     }
     return true;
 }
@@ -180,7 +181,8 @@ void data_loss_raise_alarms(struct region *r)
 {
     for (size_t i = 0; i < r->losses.n; i++) {
         const struct unsaved_loss *u = &r->losses.items[i];
-        alarms_raise(r, alarm_of[u->loss], span_text(u->region), "%s", describe(u, &r->n->turn));
+        region_alarms_raise(r, alarm_of[u->loss], span_text(u->region), "%s",
+                            describe(u, &r->n->turn));
     }
     kv_scan(r->n->machine.kv, SPAN(LOSS_KEYS), 0, raise_stored, r);
 }

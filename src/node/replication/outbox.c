@@ -106,7 +106,7 @@ void outbox_close(struct outbox *o)
 
 /* ---- writing ---- */
 
-void outbox_append(struct outbox *o, const struct region_written *w, int64_t wall_ms)
+void outbox_append(struct outbox *o, const struct region_applied_record *w, int64_t wall_ms)
 {
     const struct outbox_stream *s = find_or_add(o, w->group, w->origin);
     uint8_t chain[sizeof(w->chain)];
@@ -189,7 +189,7 @@ void outbox_trim(struct outbox *o, const struct region_state *state, const struc
 
 /* ---- reading ---- */
 
-enum spool_read outbox_read_records(struct outbox *o, uint32_t group, struct region_dot from,
+enum spool_read outbox_read_records(struct outbox *o, uint32_t group, struct region_record_id from,
                                     struct span *records, size_t *count)
 {
     const struct outbox_stream *s = find(o, group, from.origin);
@@ -197,7 +197,7 @@ enum spool_read outbox_read_records(struct outbox *o, uint32_t group, struct reg
 }
 
 bool outbox_get_chain_hash(struct outbox *o, const struct region_state *state, uint32_t group,
-                           struct region_dot at, uint64_t *chain)
+                           struct region_record_id at, uint64_t *chain)
 {
     const struct outbox_stream *s = find(o, group, at.origin);
     struct span entries;
@@ -206,17 +206,18 @@ bool outbox_get_chain_hash(struct outbox *o, const struct region_state *state, u
     if (!at.number)
         return true;
     if (at.number == region_vector_get(region_applied_version_vector(state, group), at.origin)) {
-        *chain = region_last_chain_hash(state, group, at.origin);
+        *chain = region_get_hash_of_applied_records(state, group, at.origin);
         return true;
     }
     if (!s)
         return false;
-    spool_load_block_now(s->chains, at.number + 1);
+    spool_load_block_synchronously(s->chains, at.number + 1);
     return spool_read(s->chains, at.number + 1, &entries, &count) == SPOOL_READY &&
            span_u64(&entries, chain);
 }
 
-uint64_t outbox_next_record_number(const struct outbox *o, uint32_t group, struct region_dot after)
+uint64_t outbox_next_record_number(const struct outbox *o, uint32_t group,
+                                   struct region_record_id after)
 {
     const struct outbox_stream *s = find(o, group, after.origin);
     return s ? spool_next_entry_number(s->records, after.number) : 0;

@@ -32,7 +32,7 @@ struct outbox {
 void outbox_recover(struct outbox *o, const struct region_state *state);
 void outbox_close(struct outbox *o); /* syncs, and waits for the worker */
 
-void outbox_append(struct outbox *o, const struct region_written *w, int64_t wall_ms);
+void outbox_append(struct outbox *o, const struct region_applied_record *w, int64_t wall_ms);
 /* Drops the records that are newer than the version vectors of `state`. Drops all records if
  * `state` is NULL. */
 void outbox_truncate_to_applied(struct outbox *o, const struct region_state *state);
@@ -48,14 +48,15 @@ void outbox_trim(struct outbox *o, const struct region_state *state,
                  const struct outbox_limits *limits);
 
 /* Reads consecutive records starting at `from`, in the encoding of a BATCH frame. */
-enum spool_read outbox_read_records(struct outbox *o, uint32_t group, struct region_dot from,
+enum spool_read outbox_read_records(struct outbox *o, uint32_t group, struct region_record_id from,
                                     struct span *records, size_t *count);
 /*
  * Gets the cumulative hash of a writer's records up to `at`, reading the disk synchronously if
  * needed. Returns false if the hash is no longer stored.
  */
 bool outbox_get_chain_hash(struct outbox *o, const struct region_state *state, uint32_t group,
-                           struct region_dot at, uint64_t *chain);
+                           struct region_record_id at, uint64_t *chain);
 /* Returns the number of the first stored record after `after`, or 0. */
-uint64_t outbox_next_record_number(const struct outbox *o, uint32_t group, struct region_dot after);
+uint64_t outbox_next_record_number(const struct outbox *o, uint32_t group,
+                                   struct region_record_id after);
 uint64_t outbox_bytes(const struct outbox *o);

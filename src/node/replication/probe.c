@@ -8,7 +8,7 @@ enum {
     FRESH_MS = 2 * PEER_RETRY_MAX_MS,
 };
 
-struct region_probe {
+struct region_ping {
     struct line *line;
     char url[REGION_URL_MAX + 1];
     char error[FEED_TEXT_MAX + 1]; /* the last error that was logged */
@@ -19,7 +19,7 @@ struct region_probe {
 bool region_ping_address(struct node *n, struct span url)
 {
     struct region *r = n->state.region;
-    struct region_probe *p = NULL;
+    struct region_ping *p = NULL;
     if (!r->running || !region_conn_has_listener(n) || url.len > REGION_URL_MAX)
         return false;
     for (size_t i = 0; i < r->probes.n; i++)
@@ -36,7 +36,7 @@ bool region_ping_address(struct node *n, struct span url)
     return region_now_ms(r) < p->answered_until_ms;
 }
 
-struct region_probe *region_ping_find_by_conn(const struct region *r, const struct line *l)
+struct region_ping *region_ping_find_by_conn(const struct region *r, const struct line *l)
 {
     for (size_t i = 0; i < r->probes.n; i++)
         if (r->probes.items[i]->line == l)
@@ -52,7 +52,7 @@ struct feed_hello region_ping_build_hello_frame(void)
                                 .wanted = SPAN("probe") };
 }
 
-void region_ping_on_frame(struct region *r, struct region_probe *p, const struct feed_frame *f)
+void region_ping_on_frame(struct region *r, struct region_ping *p, const struct feed_frame *f)
 {
     p->answered = f->type == FEED_REFUSE && f->refuse.reason == FEED_REFUSED_FEDERATION;
     if (p->answered)
@@ -60,7 +60,7 @@ void region_ping_on_frame(struct region *r, struct region_probe *p, const struct
     region_conn_disconnect(p->line, "the server is not ready");
 }
 
-void region_ping_on_disconnect(struct region_probe *p, const char *why)
+void region_ping_on_disconnect(struct region_ping *p, const char *why)
 {
     bool answered = p->answered;
     p->answered = false;
@@ -76,7 +76,7 @@ void region_ping_on_disconnect(struct region_probe *p, const char *why)
 void region_ping_close_unused(struct region *r)
 {
     for (size_t i = r->probes.n; i-- > 0;) {
-        struct region_probe *p = r->probes.items[i];
+        struct region_ping *p = r->probes.items[i];
         if (r->running && region_now_ms(r) - p->asked_ms < UNUSED_MS)
             continue;
         r->probes.items[i] = r->probes.items[--r->probes.n];

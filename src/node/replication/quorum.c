@@ -8,7 +8,7 @@ enum {
     LINGER_MS = 2,
 };
 
-struct region_rounds {
+struct region_quorum_request {
     struct region_quorum *quorum;
     region_quorum_callback *next; /* NULL once closed */
     void *context;
@@ -38,14 +38,14 @@ static void send_poll(void *context, struct span region, const struct region_pol
                               &(struct feed_frame){ FEED_POLL, .poll = f });
 }
 
-struct region_rounds *region_quorum_request_open(struct node *n, uint32_t group,
-                                                 struct region_need need, const uint8_t *request,
-                                                 region_quorum_callback *next, void *context)
+struct region_quorum_request *
+region_quorum_request_open(struct node *n, uint32_t group, struct region_quorum_requirement need,
+                           const uint8_t *request, region_quorum_callback *next, void *context)
 {
     struct region *r = n->state.region;
     struct region_voters voters = { r, connection_id, send_poll, &r->last_id };
-    struct region_rounds *q = mem_alloc(&n->alloc, sizeof(*q));
-    *q = (struct region_rounds){
+    struct region_quorum_request *q = mem_alloc(&n->alloc, sizeof(*q));
+    *q = (struct region_quorum_request){
         region_quorum_open(r->sync, &voters, group, need, request, region_now_ms(r)), next, context
     };
     VEC_PUSH(&r->quorums, &n->alloc, q);
@@ -53,14 +53,14 @@ struct region_rounds *region_quorum_request_open(struct node *n, uint32_t group,
     return q;
 }
 
-void region_quorum_request_on_executed(struct node *n, struct region_rounds *q)
+void region_quorum_request_on_executed(struct node *n, struct region_quorum_request *q)
 {
     region_quorum_on_request_executed(q->quorum, !transfer_is_loading_snapshot(n),
                                       region_now_ms(n->state.region));
     region_schedule_work(n->state.region, 0);
 }
 
-void region_quorum_request_close(struct node *n, struct region_rounds *q)
+void region_quorum_request_close(struct node *n, struct region_quorum_request *q)
 {
     q->next = NULL;
     region_schedule_work(n->state.region, 0);
@@ -71,22 +71,22 @@ bool region_may_lack_quorum_writes(const struct node *n, struct span key)
     if (!n->machine.region || !regions_current_table(n->machine.regions))
         return false;
     uint32_t group = region_get_key_placement(n->machine.regions, key).group;
-    return !region_quorum_takeover_is_confirmed(n->state.region->sync, group);
+    return !region_has_all_quorum_writes_of_old_home(n->state.region->sync, group);
 }
 
-void quorum_on_vote(struct region *r, const struct remote *x, const struct feed_vote *v)
+void replication_on_quorum_vote(struct region *r, const struct remote *x, const struct feed_vote *v)
 {
     for (size_t i = 0; !transfer_is_loading_snapshot(r->n) && i < r->quorums.n; i++)
         region_quorum_on_vote(r->quorums.items[i]->quorum, x->name, v->id, v->heads);
 }
 
-static void step_request(struct region *r, struct region_rounds *q)
+static void step_request(struct region *r, struct region_quorum_request *q)
 {
     enum region_quorum_step next = region_quorum_step(q->quorum, region_now_ms(r));
     bool failed = next == REGION_QUORUM_UNREACHABLE || next == REGION_QUORUM_UNKNOWN;
     r->n->metrics.region_quorums_failed += failed;
     r->n->metrics.region_quorums_early +=
-        next == REGION_QUORUM_RUN && region_quorum_skipped_catch_up(q->quorum);
+        next == REGION_QUORUM_RUN && region_quorum_request_ran_without_catch_up(q->quorum);
     r->refused += failed;
     if (next == REGION_QUORUM_LINGER)
         region_schedule_work(r, LINGER_MS);
@@ -107,7 +107,8 @@ static void on_read_index(struct waiter *t, enum err e)
 /* Queues another region's request for our vote on a GLOBAL_QUORUM request. In the protocol's
  * catch-up round (core/region/quorum.h), this member answers for its whole region, so it waits for
  * a read index before it votes. */
-void quorum_on_vote_request(struct region *r, const struct channel *c, const struct feed_poll *f)
+void replication_on_quorum_vote_request(struct region *r, const struct channel *c,
+                                        const struct feed_poll *f)
 {
     static const struct waiter_ops ops = { .read = on_read_index };
     if (r->polls.n >= POLLS_MAX || f->group > REGION_GROUPS_MAX)
@@ -153,7 +154,7 @@ static void poll_free(struct region *r, size_t at)
 
 static void quorum_free(struct region *r, size_t at)
 {
-    struct region_rounds *q = r->quorums.items[at];
+    struct region_quorum_request *q = r->quorums.items[at];
     r->quorums.items[at] = r->quorums.items[--r->quorums.n];
     region_quorum_close(q->quorum);
     mem_free(&r->n->alloc, q, sizeof(*q));
@@ -165,7 +166,7 @@ void quorum_requests_advance(struct region *r)
         if (!r->polls.items[i]->reader.waiter.waiting && try_finish_poll(r, r->polls.items[i]))
             poll_free(r, i);
     for (size_t i = r->quorums.n; i-- > 0;) {
-        struct region_rounds *q = r->quorums.items[i];
+        struct region_quorum_request *q = r->quorums.items[i];
         if (q->next)
             step_request(r, q);
         if (!q->next)

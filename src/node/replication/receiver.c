@@ -87,7 +87,7 @@ static void choose_source(struct region *r, struct stream_receiver *in)
     struct region_offer offers[REGIONS_MAX];
     struct remote *remotes[REGIONS_MAX];
     int writer = region_find_by_writer_id(t, in->origin);
-    struct region_choice c = {
+    struct region_relay_candidates c = {
         .hubs = r->n->params.region_hubs,
         .self = region_own_name(r),
         .writer = writer < 0 ? SPAN_NONE : t->regions[writer].name,
@@ -114,7 +114,7 @@ static void choose_source(struct region *r, struct stream_receiver *in)
     switch_source(r, in, chosen < 0 ? NULL : remotes[chosen]);
 }
 
-void receivers_on_disconnect(struct region *r, const struct remote *x)
+void stream_receivers_on_disconnect(struct region *r, const struct remote *x)
 {
     for (size_t i = 0; i < r->intakes.all.n; i++)
         if (r->intakes.all.items[i]->source == x)
@@ -128,7 +128,7 @@ static void add_receiver(struct region *r, uint32_t group, uint64_t origin, uint
     const struct machine *m = &r->n->machine;
     uint64_t applied = region_last_applied(r, group, origin);
     if (!origin || origin == regions_local_writer_id(m->regions) || applied >= last ||
-        !region_in_group(region_active_table(r), region_own_name(r), group))
+        !region_is_in_replication_group(region_active_table(r), region_own_name(r), group))
         return;
     struct stream_receiver *in = mem_alloc(&r->n->alloc, sizeof(*in));
     *in = (struct stream_receiver){ .group = group,
@@ -136,12 +136,13 @@ static void add_receiver(struct region *r, uint32_t group, uint64_t origin, uint
                                     .last = last,
                                     .logged = applied,
                                     .received = applied,
-                                    .chain = region_last_chain_hash(m->region, group, origin) };
+                                    .chain = region_get_hash_of_applied_records(m->region, group,
+                                                                                origin) };
     buf_open(&in->queue, &r->n->alloc);
     VEC_PUSH(&r->intakes.all, &r->n->alloc, in);
 }
 
-void receivers_clear(struct region *r)
+void stream_receivers_clear(struct region *r)
 {
     for (size_t i = 0; i < r->intakes.all.n; i++) {
         struct stream_receiver *in = r->intakes.all.items[i];
@@ -154,7 +155,7 @@ void receivers_clear(struct region *r)
 
 static void restart_streams(struct region *r, const struct region_table *t)
 {
-    receivers_clear(r);
+    stream_receivers_clear(r);
     r->intakes.stale = false;
     for (size_t g = 0; g < t->n_groups; g++)
         for (size_t i = 0; i < t->n_regions; i++)
@@ -168,7 +169,7 @@ static void restart_streams(struct region *r, const struct region_table *t)
     }
 }
 
-void receivers_tick(struct region *r)
+void stream_receivers_tick(struct region *r)
 {
     struct intakes *all = &r->intakes;
     if (!r->term || !region_active_table(r))
@@ -190,18 +191,18 @@ static struct stream_receiver *find_subscription(const struct region *r, const s
     return NULL;
 }
 
-void receiver_on_records_missing(struct region *r, struct remote *x, uint64_t id)
+void stream_receiver_on_records_missing(struct region *r, struct remote *x, uint64_t id)
 {
     struct stream_receiver *in = find_subscription(r, x, id);
     if (!in)
         return;
     switch_source(r, in, NULL);
-    region_relay_on_source_gone(&in->relay, region_now_ms(r));
+    region_relay_on_records_unavailable(&in->relay, region_now_ms(r));
     region_sync_on_records_unavailable(r->sync, x->name, in->group);
     r->sync_due = true;
 }
 
-void receiver_on_batch(struct region *r, struct remote *x, const struct feed_batch *b)
+void stream_receiver_on_batch(struct region *r, struct remote *x, const struct feed_batch *b)
 {
     struct stream_receiver *in = find_subscription(r, x, b->id);
     struct span records, record;
@@ -219,7 +220,7 @@ void receiver_on_batch(struct region *r, struct remote *x, const struct feed_bat
         slog(SLOG_WARN, "a received record is damaged or too large; catching up by comparison",
              "region=%s record=%llu", x->channel.name, (unsigned long long)b->first);
     if (!usable || b->chain != in->chain) {
-        receiver_on_records_missing(r, x, b->id);
+        stream_receiver_on_records_missing(r, x, b->id);
         return;
     }
     in->granted -= (int64_t)records.len;
@@ -250,7 +251,7 @@ static void on_record_applied(struct waiter *t, const struct reply *reply)
         schedule_restart(r);
 }
 
-void receivers_open(struct region *r)
+void stream_receivers_open(struct region *r)
 {
     static const struct waiter_ops ops = { .replied = on_record_applied };
     r->intakes.proposer = (struct proposer){ { .ops = &ops }, r };
@@ -287,7 +288,7 @@ static bool has_space(const struct region *r)
 static bool may_propose(struct region *r, struct stream_receiver *in, uint64_t chain,
                         const struct region_record *rec)
 {
-    struct region_arrival a = {
+    struct region_received_record a = {
         .group = in->group,
         .origin = in->origin,
         .chain = chain,
@@ -296,7 +297,7 @@ static bool may_propose(struct region *r, struct stream_receiver *in, uint64_t c
         .proposed = r->intakes.proposer.waiter.waiting ? last_logged : NULL,
         .context = r,
     };
-    switch (region_check_record_admission(r->n->machine.region, &a)) {
+    switch (region_admit_remote_record_to_raft_log(r->n->machine.region, &a)) {
     case REGION_PROPOSE:
         return has_space(r) || pause_for(in, TROUBLE_NO_SPACE, 0);
     case REGION_WAIT_RELEASE:
@@ -326,9 +327,10 @@ static bool is_emergency(struct region *r, const struct region_record *rec)
 {
     for (const struct region_op *op = rec->ops; op < rec->ops + rec->n_ops; op++)
         if (op->kind == REGION_OP_USER || op->kind == REGION_OP_ROLE ||
-            (op->kind == REGION_OP_DELETE && space_reserve_is_urgent_delete(op->put.key)) ||
+            (op->kind == REGION_OP_DELETE && space_reserve_delete_may_revoke_access(op->put.key)) ||
             (op->kind == REGION_OP_PUT &&
-             space_reserve_is_urgent_put(r->n->machine.kv, op->put.key, op->put.value, &r->arena)))
+             space_reserve_put_may_disable_or_revoke(r->n->machine.kv, op->put.key, op->put.value,
+                                                     &r->arena)))
             return true;
     return false;
 }
@@ -413,7 +415,7 @@ static bool propose_queued(struct region *r, struct stream_receiver *in)
 
 /* Proposes the queued records of all streams. It loops until no stream makes progress, because a
  * record of one stream may unblock another stream. */
-void receivers_propose_records(struct region *r)
+void stream_receivers_propose_records(struct region *r)
 {
     struct intakes *all = &r->intakes;
     bool full = replica_is_out_of_space(r->n);
@@ -444,18 +446,18 @@ static void raise_stream_alarm(struct region *r, const struct stream_receiver *i
     else if (in->trouble == TROUBLE_CLOCK_AHEAD)
         snprintf(what, sizeof(what), "is stamped %lld s ahead of the clock here",
                  (long long)(region_hlc_ms(number) - loop_wall_ms(r->n->loop)) / 1000);
-    alarms_raise(r, in->trouble, name, "The stream of %.*s is paused: record %llu %s",
-                 SPAN_ARG(name), (unsigned long long)in->logged + 1, what);
+    region_alarms_raise(r, in->trouble, name, "The stream of %.*s is paused: record %llu %s",
+                        SPAN_ARG(name), (unsigned long long)in->logged + 1, what);
 }
 
-void receivers_raise_alarms(struct region *r)
+void stream_receivers_raise_alarms(struct region *r)
 {
     for (size_t i = 0; i < r->intakes.all.n; i++)
         if (r->intakes.all.items[i]->trouble)
             raise_stream_alarm(r, r->intakes.all.items[i]);
 }
 
-size_t receivers_queued_bytes(const struct region *r)
+size_t stream_receivers_queued_bytes(const struct region *r)
 {
     size_t bytes = r->intakes.logged_bytes;
     for (size_t i = 0; i < r->intakes.all.n; i++)
@@ -463,7 +465,7 @@ size_t receivers_queued_bytes(const struct region *r)
     return bytes;
 }
 
-int64_t receivers_max_future_timestamp_ms(struct region *r)
+int64_t stream_receivers_max_future_timestamp_ms(struct region *r)
 {
     uint64_t newest = 0;
     for (size_t i = 0; i < r->intakes.all.n; i++) {

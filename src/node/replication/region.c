@@ -25,18 +25,18 @@ uint64_t region_federation_id(const struct region *r)
 
 enum err region_propose_command(struct region *r, const struct region_command *c, struct waiter *t)
 {
-    if (c->kind == REGION_DO_GOSSIP && region_table_awaits_data_loss_alarm(r, c->bytes))
+    if (c->kind == REGION_DO_GOSSIP && region_delay_new_table_for_data_loss_alarm(r, c->bytes))
         return ERR_REGION_PENDING;
     return replica_propose(r->n, &(struct request){ .type = REQUEST_REGION, .region = *c }, t, 0);
 }
 
-enum err region_propose_with_cluster_id(struct region *r, struct region_command c,
-                                        uint64_t federation, struct waiter *t)
+enum err region_propose_command_with_cluster_id(struct region *r, struct region_command c,
+                                                uint64_t federation, struct waiter *t)
 {
     if (standby_mode_is_on(r))
         return ERR_REGION_STANDBY;
     if (c.kind == REGION_DO_GOSSIP)
-        c.number = region_sync_find_groups_that_may_fork(r->sync, c.bytes);
+        c.number = region_sync_find_possibly_diverged_groups(r->sync, c.bytes);
     c.cluster = r->n->header.cluster_id;
     c.proof = secrets_seal_key_fingerprint(r->n, federation);
     /* `proof` is the seal key's fingerprint. It is 0 without a seal key, which means "unknown" and
@@ -86,7 +86,7 @@ static bool sync_lookup_chain(void *context, uint32_t group, uint64_t origin, ui
 {
     struct region *r = context;
     return outbox_get_chain_hash(&r->outbox, r->n->machine.region, group,
-                                 (struct region_dot){ origin, number }, out);
+                                 (struct region_record_id){ origin, number }, out);
 }
 
 static void update_sync_metrics(struct region *r)
@@ -100,11 +100,11 @@ static void update_sync_metrics(struct region *r)
     if (s.comparisons > r->synced.comparisons)
         slog(SLOG_INFO, "caught up by comparison", "region=%s", r->sync_source);
     if (s.rollbacks > r->synced.rollbacks)
-        data_loss_record(r, LOSS_ROLLED_BACK, region_own_name(r), 0);
+        data_loss_record_event(r, LOSS_ROLLED_BACK, region_own_name(r), 0);
     if (s.doubtful_copy_epoch > r->synced.doubtful_copy_epoch)
-        data_loss_record(r, LOSS_DOUBTFUL_COPY, region_own_name(r), 0);
+        data_loss_record_event(r, LOSS_DOUBTFUL_COPY, region_own_name(r), 0);
     if (s.unverified > r->synced.unverified)
-        data_loss_record(r, LOSS_UNVERIFIED, region_own_name(r), 0);
+        data_loss_record_event(r, LOSS_UNVERIFIED, region_own_name(r), 0);
     if (s.source.len)
         snprintf(r->sync_source, sizeof(r->sync_source), "%.*s", SPAN_ARG(s.source));
     r->synced = s;
@@ -134,7 +134,7 @@ static void step_down(struct region *r)
     r->term = 0;
     r->sync_refused = 0;
     region_sync_set_leader(r->sync, false);
-    receivers_clear(r);
+    stream_receivers_clear(r);
 }
 
 /* Starts or stops the replication work that only the leader does. A new leader first proposes a
@@ -150,7 +150,7 @@ static void follow_leadership(struct region *r)
     if (!leads || r->term || r->sync_proposer.waiter.waiting)
         return;
     struct region_command clock = { .kind = REGION_DO_CLOCK };
-    if (region_propose_with_cluster_id(r, clock, region_federation_id(r), NULL) != ERR_OK)
+    if (region_propose_command_with_cluster_id(r, clock, region_federation_id(r), NULL) != ERR_OK)
         return;
     r->term = n->header.term;
     data_loss_detect(r);
@@ -173,9 +173,9 @@ static void tick(struct region *r)
     forwarded_requests_tick(r);
     clock_skew_check(r);
     home_lease_tick(r);
-    trust_tick(r);
+    replicated_auth_expiry_tick(r);
     region_health_tick(r);
-    receivers_tick(r);
+    stream_receivers_tick(r);
     if (region_now_ms(r) >= r->second_ms) {
         r->second_ms = region_now_ms(r) + NODE_TICK_MS;
         region_run_maintenance(r);
@@ -196,15 +196,15 @@ static void on_timer(void *context)
         tick(r);
     if (r->sync_due)
         sync_work(r);
-    receivers_propose_records(r);
+    stream_receivers_propose_records(r);
     for (size_t i = 0; i < r->channels.n; i++)
-        stream_sender_send_due(r, r->channels.items[i]);
+        stream_sender_send_due_batches(r, r->channels.items[i]);
     region_send_due_heartbeats(r);
     quorum_requests_advance(r);
     if (r->local_requests)
         forwarded_requests_tick(r);
     region_admin_tasks_advance(r);
-    unreplicated_queries_advance(r);
+    unreplicated_writes_queries_advance(r);
     if (r->advanced && r->hooks && r->hooks->advanced)
         r->hooks->advanced(r->n);
     r->advanced = false;
@@ -288,7 +288,7 @@ static void follow_users(struct region *r)
     for (size_t i = 0; i < count; i++)
         subsystems_on_auth_command(
             r->n, &(struct reply){ .type = REQUEST_USER_PASSWORD, .login.user = users[i] });
-    struct span deleted = region_get_just_deleted_user(r->n->machine.region);
+    struct span deleted = region_get_user_deleted_by_anti_entropy(r->n->machine.region);
     if (deleted.len)
         subsystems_on_auth_command(
             r->n, &(struct reply){ .type = REQUEST_USER_DELETE, .login.user = deleted });
@@ -300,11 +300,11 @@ static void follow_users(struct region *r)
 static void follow_state(struct region *r)
 {
     const struct machine *m = &r->n->machine;
-    if (r->jumps == region_vector_reset_count(m->region) &&
+    if (r->jumps == region_get_version_vector_reset_count(m->region) &&
         r->version == regions_change_counter(m->regions))
         return;
     outbox_truncate_to_applied(&r->outbox, m->region);
-    r->jumps = region_vector_reset_count(m->region);
+    r->jumps = region_get_version_vector_reset_count(m->region);
     r->version = regions_change_counter(m->regions);
     r->intakes.stale = true;
     r->tick_ms = r->heartbeat_ms = 0;
@@ -316,7 +316,8 @@ static void on_applied(struct node *n, const struct reply *reply)
 {
     struct region *r = n->state.region;
     size_t count;
-    const struct region_written *records = region_get_applied_records(n->machine.region, &count);
+    const struct region_applied_record *records =
+        region_get_applied_records(n->machine.region, &count);
     if (reply->type == REQUEST_REGION) {
         follow_state(r);
         follow_users(r);
@@ -364,7 +365,7 @@ static bool open_subsystem(struct node *n)
     buf_open(&r->frame, &n->alloc);
     buf_open(&r->scratch, &n->alloc);
     arena_open(&r->arena, &n->alloc);
-    receivers_open(r);
+    stream_receivers_open(r);
     struct region_io io = { r, sync_propose, sync_send_request, sync_lookup_chain };
     struct region_settings settings = { .seed = loop_random(),
                                         .tombstones_max = (size_t)n->params.region_tombstones_max,
@@ -388,8 +389,8 @@ static void installed(struct node *n)
 
 static bool begin(struct node *n)
 {
-    static const struct replica_regions hooks = { admit_request, clock_request, on_applied,
-                                                  checkpoint };
+    static const struct replica_region_hooks hooks = { admit_request, clock_request, on_applied,
+                                                       checkpoint };
     struct region *r = n->state.region;
     struct spool_dir *d = &r->outbox.dir;
     *d = (struct spool_dir){ .alloc = &n->alloc,
@@ -405,7 +406,7 @@ static bool begin(struct node *n)
      * this region's active cluster. A backup of a standby cluster has local keys that were never
      * part of the region. */
     if (n->machine.region &&
-        replica_started_from_backup_of(n, region_cluster_id(n->machine.region)))
+        replica_was_just_restored_from_cluster(n, region_cluster_id(n->machine.region)))
         region_sync_on_backup_restored(r->sync);
     r->running = true;
     installed(n);
@@ -446,7 +447,7 @@ static void close_subsystem(struct node *n)
     struct region *r = n->state.region;
     quorum_requests_close(r);
     region_admin_tasks_close(r);
-    unreplicated_queries_close(r);
+    unreplicated_writes_queries_close(r);
     region_alarms_clear(r);
     region_sync_close(r->sync);
     VEC_CLOSE(&r->losses, &n->alloc);

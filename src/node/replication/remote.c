@@ -54,7 +54,7 @@ static uint64_t count_unacked(const struct region *r, struct span name, bool onl
         const struct progress *p = remote_region_find_progress(remote_region_find(r, name), group);
         if (only_overdue)
             written = p && p->written_origin == origin ? p->written[0] : 0;
-        if (written > confirmed && region_in_group(t, name, group))
+        if (written > confirmed && region_is_in_replication_group(t, name, group))
             count += written - confirmed;
     }
     return count;
@@ -92,7 +92,7 @@ static const struct region_info *info_of(const struct region *r, struct span nam
     const struct region_table *tables[] = { regions_proposed_table(r->n->machine.regions),
                                             region_active_table(r) };
     for (size_t i = 0; i < 2; i++) {
-        int at = tables[i] ? region_find(tables[i], name) : -1;
+        int at = tables[i] ? region_find_index_by_name(tables[i], name) : -1;
         if (at >= 0)
             return &tables[i]->regions[at];
     }
@@ -124,7 +124,7 @@ void remote_region_on_disconnect(struct region *r, struct remote *x, const char 
     if (!x->error[0] && !x->channel.member)
         slog(SLOG_WARN, "no connection to a region", "region=%s url=%s error=%s", x->channel.name,
              slog_quote(x->url), slog_quote(why));
-    if (strcmp(why, feed_refusal_text(x->refusal)) != 0)
+    if (strcmp(why, feed_refusal_reason_to_text(x->refusal)) != 0)
         x->refusal = 0;
     if (span_starts(span_text(why), span_text(x->url)))
         snprintf(x->error, sizeof(x->error), "%s", why);

@@ -82,12 +82,12 @@ enum region_lease region_home_lease_state(const struct node *n);
  * (core/region/quorum.h) for one request. It is called for each step that the caller must act on,
  * and never from inside one of those functions. */
 typedef void region_quorum_callback(void *context, enum region_quorum_step step);
-struct region_rounds;
-struct region_rounds *region_quorum_request_open(struct node *n, uint32_t group,
-                                                 struct region_need need, const uint8_t *request,
-                                                 region_quorum_callback *next, void *context);
-void region_quorum_request_on_executed(struct node *n, struct region_rounds *q);
-void region_quorum_request_close(struct node *n, struct region_rounds *q);
+struct region_quorum_request;
+struct region_quorum_request *
+region_quorum_request_open(struct node *n, uint32_t group, struct region_quorum_requirement need,
+                           const uint8_t *request, region_quorum_callback *next, void *context);
+void region_quorum_request_on_executed(struct node *n, struct region_quorum_request *q);
+void region_quorum_request_close(struct node *n, struct region_quorum_request *q);
 /* True if this region, the home of `key`, may be missing GLOBAL_QUORUM writes that were made in the
  * key's previous home region. */
 bool region_may_lack_quorum_writes(const struct node *n, struct span key);
@@ -97,7 +97,7 @@ bool region_may_lack_quorum_writes(const struct node *n, struct span key);
 /* Receives the response to a forwarded request; `a` is NULL on an error. ERR_REGION_UNREACHABLE
  * means that nothing was sent; ERR_TIMEOUT means that the outcome is unknown. */
 typedef void region_forward_callback(void *context, enum err e, const struct feed_answer *a);
-struct region_forwarding;
+struct region_forwarded_request;
 /* Sends a request to a member of the named region. If that is the local region, the request goes to
  * its leader; if the name is empty, it runs on this member. The request is copied and assigned an
  * id. `done` is called once, never from inside this call.
@@ -105,12 +105,12 @@ struct region_forwarding;
  * If the direct link is down, a third region relays the request. The relay must belong to all
  * replication groups in `groups` (a bit mask of indexes in the region table), so that data stays
  * within the regions that share it. */
-struct region_forwarding *region_forward_request(struct node *n, struct span region,
-                                                 uint32_t groups, const struct feed_request *r,
-                                                 int64_t timeout_ms, region_forward_callback *done,
-                                                 void *context);
+struct region_forwarded_request *
+region_forward_request(struct node *n, struct span region, uint32_t groups,
+                       const struct feed_request *r, int64_t timeout_ms,
+                       region_forward_callback *done, void *context);
 /* Cancels a forwarded request. Its callback will not be called. */
-void region_forward_cancel(struct node *n, struct region_forwarding *f);
+void region_forward_cancel(struct node *n, struct region_forwarded_request *f);
 
 /* The destination of a response. It is a plain value, so it may outlive the connection. */
 struct region_caller {
@@ -148,7 +148,7 @@ enum region_task_kind {
     REGION_TASK_REJOIN,
 };
 
-struct region_task {
+struct region_admin_task {
     enum region_task_kind kind;
     /* The change to the region table. If it creates a federation, the task fills in the
      * federation's id and any missing URLs. */
@@ -171,23 +171,24 @@ struct region_result {
     uint64_t mended;   /* for a repair: number of entries that differed */
 };
 typedef void region_task_callback(void *context, const struct region_result *result);
-struct region_task_run;
+struct region_admin_task_run;
 /* Starts an operator task; the task struct is copied. `done` is called once, never from inside this
  * call. Fails with ERR_NO_LEADER on a follower, unless the task creates a federation. A task that
  * moves a prefix's home must run in the current home region, or in the new one if the move is
  * forced. */
-struct region_task_run *region_admin_task_start(struct node *n, const struct region_task *task,
-                                                region_task_callback *done, void *context);
+struct region_admin_task_run *region_admin_task_start(struct node *n,
+                                                      const struct region_admin_task *task,
+                                                      region_task_callback *done, void *context);
 /* Cancels the task's callback, which will then not be called. */
-void region_admin_task_cancel(struct node *n, struct region_task_run *r);
+void region_admin_task_cancel_without_callback(struct node *n, struct region_admin_task_run *r);
 /* Stops the task before its next step. The task's callback runs once the last command that it
  * proposed has been applied. The result that the callback gets does not say whether the task's
  * change took effect. */
-void region_admin_task_stop(struct node *n, struct region_task_run *r);
+void region_admin_task_request_stop(struct node *n, struct region_admin_task_run *r);
 /* Checks whether the task would be refused, without running it. Uses only checks that any member
  * can make. `here` is true if this region would run the task. *detail receives an explanation for
  * the operator, or NULL. */
-enum err region_admin_task_validate(struct node *n, const struct region_task *task, bool here,
+enum err region_admin_task_validate(struct node *n, const struct region_admin_task *task, bool here,
                                     struct arena *arena, const char **detail) MUST_CHECK;
 
 /* ---- status: available on any member, but only the leader knows why replication is paused ---- */
@@ -244,15 +245,14 @@ struct region_exposure {
     bool complete; /* true if `writes` lists every unreplicated write */
 };
 typedef void region_exposure_callback(void *context, const struct region_exposure *x);
-struct region_inquiry;
+struct unreplicated_writes_query;
 /* Reports the writes that would be lost if the region were destroyed. `done` is called once, never
  * from inside this call, because the records may have to be read from disk. */
-struct region_inquiry *region_find_unreplicated_writes(struct node *n, struct span region,
-                                                       size_t writes_max,
-                                                       region_exposure_callback *done,
-                                                       void *context);
+struct unreplicated_writes_query *
+unreplicated_writes_query_start(struct node *n, struct span region, size_t writes_max,
+                                region_exposure_callback *done, void *context);
 /* Cancels the inquiry. Its callback will not be called. */
-void region_cancel_unreplicated_query(struct node *n, struct region_inquiry *q);
+void unreplicated_writes_query_cancel(struct node *n, struct unreplicated_writes_query *q);
 
 /* Writes a replicated marker that records that the conflict stored under the key `name` is
  * resolved. If a restore from backup later brings the conflict back, it is then deleted again. Pass

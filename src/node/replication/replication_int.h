@@ -72,7 +72,7 @@ struct channel {
      * again. The value is regions_change_counter + 1 at that time, or 0 if no table was sent. */
     uint64_t word_sent;
     VEC(struct stream_sender) supplies;
-    struct region_source *source;
+    struct anti_entropy_server *source;
     bool source_due;
 };
 
@@ -83,11 +83,11 @@ enum { WRITTEN_SAMPLES = 3, WRITTEN_SAMPLE_MS = 5000 };
 struct progress {
     uint32_t group;
     struct region_vector has;
-    struct region_dot told; /* the last record that the region had written at told_ms */
+    struct region_record_id told; /* the last record that the region had written at told_ms */
     int64_t told_ms;
     /* A target for measuring staleness: the other region's newest record as of `awaited_ms`. Once
      * this member has applied that record, `complete_ms` advances to `awaited_ms`. */
-    struct region_dot awaited;
+    struct region_record_id awaited;
     int64_t awaited_ms;
     int64_t complete_ms; /* everything the region wrote before this time is applied here */
     /* Samples of this region's newest record number, taken every WRITTEN_SAMPLE_MS, oldest
@@ -199,7 +199,8 @@ struct trust {
     bool refuses;        /* the result of region_auth_is_stale at the last tick */
     int64_t current_ms;  /* when the users and roles were last current, from loop_lasting_ms */
     int64_t complete_ms; /* the replication progress time from which current_ms was last advanced */
-    /* The revision of the stored time (see trust_store) when it was last applied to current_ms. */
+    /* The revision of the stored time (see replicated_auth_persist_sync_time) when it was last
+     * applied to current_ms. */
     int64_t revision;
 };
 
@@ -213,7 +214,7 @@ struct alarms_raised {
 };
 
 /* These values are persisted. Add new ones at the end, and never renumber them. */
-enum loss {
+enum data_loss_kind {
     LOSS_LOST,
     LOSS_LEFT_BEHIND,
     LOSS_ROLLED_BACK,
@@ -225,7 +226,7 @@ enum loss {
 };
 
 struct unsaved_loss {
-    enum loss loss;
+    enum data_loss_kind loss;
     char region[REGION_NAME_MAX + 1];
     uint64_t count;     /* number of lost replication records, or 0 if unknown */
     bool counts_copies; /* some of them may be copies of a prefix's keys */
@@ -254,12 +255,12 @@ struct region {
     int64_t first_tick_ms; /* when this member first ran with a region table */
     struct alarms_raised alarms;
     VEC(struct unsaved_loss) losses;
-    VEC(struct region_forwarding *) forwardings; /* sorted by id */
-    VEC(struct region_task_run *) tasks;
-    VEC(struct region_inquiry *) inquiries;
-    VEC(struct region_rounds *) quorums;
+    VEC(struct region_forwarded_request *) forwardings; /* sorted by id */
+    VEC(struct region_admin_task_run *) tasks;
+    VEC(struct unreplicated_writes_query *) inquiries;
+    VEC(struct region_quorum_request *) quorums;
     VEC(struct poll *) polls;
-    VEC(struct region_probe *) probes;
+    VEC(struct region_ping *) probes;
     struct verdict verdict;
     uint8_t fault;
     uint64_t overloads;
@@ -312,12 +313,12 @@ uint64_t region_federation_id(const struct region *r); /* the federation id, or 
 enum err region_propose_command(struct region *r, const struct region_command *c, struct waiter *t);
 /* Proposes a region command with this cluster's id and a fingerprint of its seal key added. On
  * standby it returns ERR_REGION_STANDBY. */
-enum err region_propose_with_cluster_id(struct region *r, struct region_command c,
-                                        uint64_t federation, struct waiter *t);
+enum err region_propose_command_with_cluster_id(struct region *r, struct region_command c,
+                                                uint64_t federation, struct waiter *t);
 
 /* ---- channel.c: the handshake and frame dispatch ---- */
 
-extern const struct lines_events channel_events;
+extern const struct region_conn_callbacks channel_events;
 void region_channel_add(struct region *r, struct channel *c, struct span name);
 void region_channel_remove(struct region *r, struct channel *c); /* also frees an inbound channel */
 /* NULL if it has closed */
@@ -332,10 +333,10 @@ bool region_channel_is_trusted(const struct region *r, const struct channel *c);
 /* ---- probe.c: connections to clusters that are not regions yet ---- */
 
 /* Returns the probe that uses this connection, or NULL. */
-struct region_probe *region_ping_find_by_conn(const struct region *r, const struct line *l);
+struct region_ping *region_ping_find_by_conn(const struct region *r, const struct line *l);
 struct feed_hello region_ping_build_hello_frame(void);
-void region_ping_on_frame(struct region *r, struct region_probe *p, const struct feed_frame *f);
-void region_ping_on_disconnect(struct region_probe *p, const char *why);
+void region_ping_on_frame(struct region *r, struct region_ping *p, const struct feed_frame *f);
+void region_ping_on_disconnect(struct region_ping *p, const char *why);
 /* Closes the probe connections that were not used recently. Closes all of them if the subsystem has
  * stopped. */
 void region_ping_close_unused(struct region *r);
@@ -396,33 +397,33 @@ void home_lease_on_grant(struct region *r, const struct channel *c, const struct
 
 /* ---- trust.c: the age of this region's users and roles ---- */
 
-void trust_tick(struct region *r);
+void replicated_auth_expiry_tick(struct region *r);
 /* Stores the time up to which this region's users and roles are known to be current. The leader
  * calls it every second. */
-void trust_store(struct region *r);
+void replicated_auth_persist_sync_time(struct region *r);
 /* True if this region's copy of the users and roles is older than --region-trust. */
-bool trust_has_expired(struct region *r);
+bool replicated_auth_has_expired(struct region *r);
 
 /* ---- sender.c: sending replication streams and answering anti-entropy requests ---- */
 
 void stream_sender_on_frame(struct region *r, struct channel *c, const struct feed_frame *f);
-void stream_sender_send_due(struct region *r, struct channel *c);
+void stream_sender_send_due_batches(struct region *r, struct channel *c);
 void stream_sender_close(struct region *r, struct channel *c);
 
 /* ---- receiver.c: the leader's subscriptions ---- */
 
-void receivers_open(struct region *r);
-void receivers_clear(struct region *r);
-void receivers_tick(struct region *r);
-void receivers_propose_records(struct region *r);
-void receivers_on_disconnect(struct region *r, const struct remote *x);
-void receiver_on_batch(struct region *r, struct remote *x, const struct feed_batch *b);
-void receiver_on_records_missing(struct region *r, struct remote *x, uint64_t id);
-void receivers_raise_alarms(struct region *r);
-size_t receivers_queued_bytes(const struct region *r);
+void stream_receivers_open(struct region *r);
+void stream_receivers_clear(struct region *r);
+void stream_receivers_tick(struct region *r);
+void stream_receivers_propose_records(struct region *r);
+void stream_receivers_on_disconnect(struct region *r, const struct remote *x);
+void stream_receiver_on_batch(struct region *r, struct remote *x, const struct feed_batch *b);
+void stream_receiver_on_records_missing(struct region *r, struct remote *x, uint64_t id);
+void stream_receivers_raise_alarms(struct region *r);
+size_t stream_receivers_queued_bytes(const struct region *r);
 /* Returns the newest timestamp of a received record that is not applied because it is too far ahead
  * of our clock, or 0 if there is none. */
-int64_t receivers_max_future_timestamp_ms(struct region *r);
+int64_t stream_receivers_max_future_timestamp_ms(struct region *r);
 
 /* ---- fence.c: refusing writes while the leader's clock is wrong ---- */
 
@@ -438,7 +439,7 @@ int64_t clock_skew_to_peer_ms(const struct region *r, const struct channel *c);
 bool standby_mode_is_on(const struct region *r);
 /* Returns FEED_NO_FAULT if this cluster is not on standby. Otherwise returns FEED_DUPLICATE if
  * another cluster is known to act as our region, and FEED_STANDBY if none is. */
-enum feed_fault standby_get_fault_code(const struct region *r);
+enum feed_fault standby_get_replication_error_code(const struct region *r);
 /* Puts this cluster on standby if the region table received on `c` gives our region another writer
  * id. Call it before proposing that table. */
 void standby_on_gossip(struct region *r, const struct channel *c);
@@ -446,7 +447,7 @@ void standby_on_heartbeat(struct region *r, struct channel *c, const struct feed
 void standby_tick(struct region *r);
 /* Returns a region that keeps this standby cluster from becoming active, or an empty name. Each
  * other region must first report that it hears from no other cluster acting as our region. */
-struct span standby_region_blocking_takeover(struct region *r);
+struct span standby_find_region_that_blocks_takeover(struct region *r);
 enum err standby_take_over(struct region *r, struct waiter *t);
 void standby_raise_alarms(struct region *r);
 
@@ -468,13 +469,15 @@ void region_on_forwarded_response(struct region *r, uint64_t channel, const stru
 void region_propose_version_upgrade(struct region *r);
 void region_admin_tasks_advance(struct region *r);
 void region_admin_tasks_close(struct region *r);
-void unreplicated_queries_advance(struct region *r);
-void unreplicated_queries_close(struct region *r);
+void unreplicated_writes_queries_advance(struct region *r);
+void unreplicated_writes_queries_close(struct region *r);
 
 /* ---- quorum.c, health.c ---- */
 
-void quorum_on_vote_request(struct region *r, const struct channel *c, const struct feed_poll *f);
-void quorum_on_vote(struct region *r, const struct remote *x, const struct feed_vote *v);
+void replication_on_quorum_vote_request(struct region *r, const struct channel *c,
+                                        const struct feed_poll *f);
+void replication_on_quorum_vote(struct region *r, const struct remote *x,
+                                const struct feed_vote *v);
 void quorum_requests_advance(struct region *r);
 void quorum_requests_close(struct region *r);
 void region_health_tick(struct region *r);
@@ -487,17 +490,18 @@ void region_health_update(struct verdict *v, struct region_health_status found, 
 void region_run_maintenance(struct region *r);
 int64_t region_conflict_count(const struct region *r);
 /* Returns the rule's home region, or the new home during a handover. */
-struct span region_get_prefix_home(const struct region *r, const struct region_rule *rule);
+struct span region_get_prefix_home(const struct region *r, const struct region_prefix_rule *rule);
 /* True if authentication is enabled here but disabled in the named region, which therefore cannot
  * be a home region. */
-bool region_peer_lacks_auth(const struct region *r, struct span name);
-enum err region_propose_home_move(struct region *r, const struct region_move *m, struct waiter *t);
+bool region_auth_is_on_but_off_in_peer(const struct region *r, struct span name);
+enum err region_propose_home_move(struct region *r, const struct region_home_move *m,
+                                  struct waiter *t);
 
 /* ---- task_check.c: `detail` has DETAIL_BYTES ---- */
 
 /* Explains why a prefix cannot be shared, if there is more to say than the error's text. */
-void region_explain_share_prefix_error(struct region *r, struct span prefix, enum err e,
-                                       char *detail);
+void region_explain_why_prefix_cannot_be_shared(struct region *r, struct span prefix, enum err e,
+                                                char *detail);
 /* True if region `name` has the only complete copy of a shared prefix. An explanation is then
  * written to `detail`. */
 bool region_explain_if_last_replica(struct region *r, struct span name, char *detail);
@@ -522,33 +526,37 @@ bool region_explain_if_change_needs_force(struct region *r, const struct region_
 
 /* ---- loss.c ---- */
 
-void data_loss_record(struct region *r, enum loss loss, struct span region, uint64_t count);
+void data_loss_record_event(struct region *r, enum data_loss_kind loss, struct span region,
+                            uint64_t count);
 /* Queues a data loss alarm if this cluster's disk was rolled back, or if the number of another
  * region's lost writes has grown since the last call. */
 void data_loss_detect(struct region *r);
 /* True if the newer region table in `gossip` must not be adopted yet. If adopting it would bring
  * back data that this region has deleted, a data loss alarm must be stored first. This function
  * queues that alarm. */
-bool region_table_awaits_data_loss_alarm(struct region *r, struct span gossip);
-/* Proposes to store the data loss alarms that data_loss_record has queued. Returns false while an
- * alarm about this region is not stored yet. Recovery must then wait, because it would erase the
- * evidence of the loss. */
+bool region_delay_new_table_for_data_loss_alarm(struct region *r, struct span gossip);
+/* Proposes to store the data loss alarms that data_loss_record_event has queued. Returns false
+ * while an alarm about this region is not stored yet. Recovery must then wait, because it would
+ * erase the evidence of the loss. */
 bool data_loss_persist_alarms(struct region *r);
-/* Raises an alarm for each recorded data loss. Call it during alarms_check. */
+/* Raises an alarm for each recorded data loss. Call it during region_alarms_check. */
 void data_loss_raise_alarms(struct region *r);
 
 /* ---- alarm.c, status.c ---- */
 
-void alarms_check(struct region *r);
-/* Raises an alarm. Call it only during alarms_check. The alarm stays active for as long as every
- * check raises it again. */
-__attribute__((format(printf, 4, 5))) void
-alarms_raise(struct region *r, enum alarm_kind kind, struct span region, const char *format, ...);
+void region_alarms_check(struct region *r);
+/* Raises an alarm. Call it only during region_alarms_check. The alarm stays active for as long as
+ * every check raises it again. */
+__attribute__((format(printf, 4, 5))) void region_alarms_raise(struct region *r,
+                                                               enum alarm_kind kind,
+                                                               struct span region,
+                                                               const char *format, ...);
 /* Marks a raised alarm as one that lasts until the operator deletes `key`, and adds that
- * instruction to its text. Call it after alarms_raise. */
-void alarms_mark_persistent(struct region *r, enum alarm_kind kind, struct span region,
-                            struct span key, int64_t since_ms);
-const struct region_alarm *alarms_list(const struct region *r, struct arena *arena, size_t *n);
+ * instruction to its text. Call it after region_alarms_raise. */
+void region_alarms_mark_persistent(struct region *r, enum alarm_kind kind, struct span region,
+                                   struct span key, int64_t since_ms);
+const struct region_alarm *region_alarms_list(const struct region *r, struct arena *arena,
+                                              size_t *n);
 void region_alarms_clear(struct region *r);
 void region_update_gauges(struct node *n, struct gauges *g);
 void region_write_peer_metrics(struct node *n, struct buf *out);

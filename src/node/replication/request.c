@@ -15,7 +15,7 @@ enum {
 
 #define THIS_MEMBER UINT64_MAX /* channel id for requests that run locally */
 
-struct region_forwarding {
+struct region_forwarded_request {
     uint64_t id;
     uint64_t channel; /* id of the channel it was sent on; 0 if not sent yet */
     char region[REGION_NAME_MAX + 1];
@@ -39,18 +39,18 @@ static size_t index_of(const struct region *r, uint64_t id)
     return low;
 }
 
-void region_forward_cancel(struct node *n, struct region_forwarding *f)
+void region_forward_cancel(struct node *n, struct region_forwarded_request *f)
 {
     struct region *r = n->state.region;
     size_t at = index_of(r, f->id);
     CHECK(at < r->forwardings.n);
     memmove(r->forwardings.items + at, r->forwardings.items + at + 1,
-            (--r->forwardings.n - at) * sizeof(struct region_forwarding *));
+            (--r->forwardings.n - at) * sizeof(struct region_forwarded_request *));
     buf_close(&f->frame);
     mem_free(&n->alloc, f, sizeof(*f));
 }
 
-static void finish(struct region *r, struct region_forwarding *f, enum err e,
+static void finish(struct region *r, struct region_forwarded_request *f, enum err e,
                    const struct feed_answer *a)
 {
     region_forward_callback *done = f->done;
@@ -71,16 +71,17 @@ static void finish(struct region *r, struct region_forwarding *f, enum err e,
 static bool is_in_groups(const struct region_table *t, struct span name, uint32_t groups)
 {
     for (size_t i = 0; i < t->n_groups; i++)
-        if (groups >> i & 1 && !region_in_group(t, name, t->groups[i].id))
+        if (groups >> i & 1 && !region_is_in_replication_group(t, name, t->groups[i].id))
             return false;
-    return region_find(t, name) >= 0;
+    return region_find_index_by_name(t, name) >= 0;
 }
 
 struct remote *region_find_relay_to_target(const struct region *r, struct span target,
                                            uint32_t groups)
 {
     const struct region_table *t = region_active_table(r);
-    int place = regions_are_all_upgraded(r->n->machine.regions) ? region_find(t, target) : -1;
+    int place =
+        regions_are_all_upgraded(r->n->machine.regions) ? region_find_index_by_name(t, target) : -1;
     struct remote *best = NULL;
     for (size_t i = 0; place >= 0 && i < r->remotes.n; i++) {
         struct remote *x = r->remotes.items[i];
@@ -94,7 +95,7 @@ struct remote *region_find_relay_to_target(const struct region *r, struct span t
     return best;
 }
 
-static void send_through(struct region *r, struct region_forwarding *f, struct remote *x,
+static void send_through(struct region *r, struct region_forwarded_request *f, struct remote *x,
                          bool relayed)
 {
     struct feed_relay relay = { f->from[0] ? span_text(f->from) : region_own_name(r),
@@ -116,7 +117,7 @@ static void send_through(struct region *r, struct region_forwarding *f, struct r
     buf_close(&wrapped);
 }
 
-static void try_to_send(struct region *r, struct region_forwarding *f)
+static void try_to_send(struct region *r, struct region_forwarded_request *f)
 {
     struct span name = span_text(f->region);
     bool to_leader = span_equal(name, region_own_name(r));
@@ -142,11 +143,11 @@ static bool fits_in_frame(const struct feed_request *q)
 
 /* Starts forwarding the request `q` to `region`. The returned struct starts as a copy of `how`,
  * which supplies the replication groups, the callback and, for a relayed request, the sender. */
-static struct region_forwarding *begin(struct region *r, struct span region,
-                                       const struct feed_request *q, int64_t timeout_ms,
-                                       const struct region_forwarding *how)
+static struct region_forwarded_request *begin(struct region *r, struct span region,
+                                              const struct feed_request *q, int64_t timeout_ms,
+                                              const struct region_forwarded_request *how)
 {
-    struct region_forwarding *f = mem_alloc(&r->n->alloc, sizeof(*f));
+    struct region_forwarded_request *f = mem_alloc(&r->n->alloc, sizeof(*f));
     struct feed_frame frame = { FEED_REQUEST, .request = *q };
     *f = *how;
     f->id = ++r->last_id;
@@ -168,17 +169,17 @@ static struct region_forwarding *begin(struct region *r, struct span region,
     return f;
 }
 
-struct region_forwarding *region_forward_request(struct node *n, struct span region,
-                                                 uint32_t groups, const struct feed_request *q,
-                                                 int64_t timeout_ms, region_forward_callback *done,
-                                                 void *context)
+struct region_forwarded_request *
+region_forward_request(struct node *n, struct span region, uint32_t groups,
+                       const struct feed_request *q, int64_t timeout_ms,
+                       region_forward_callback *done, void *context)
 {
-    struct region_forwarding how = { .groups = groups, .done = done, .context = context };
+    struct region_forwarded_request how = { .groups = groups, .done = done, .context = context };
     return begin(n->state.region, region, q, timeout_ms, &how);
 }
 
 /* Runs the request on this member. f may have been freed on return. */
-static void run_here(struct region *r, struct region_forwarding *f)
+static void run_here(struct region *r, struct region_forwarded_request *f)
 {
     struct buf bytes = f->frame;
     struct feed_frame frame;
@@ -198,7 +199,7 @@ void forwarded_requests_tick(struct region *r)
     uint64_t last = r->last_id;
     r->local_requests = false;
     for (size_t at = 0; at < r->forwardings.n && r->forwardings.items[at]->id <= last;) {
-        struct region_forwarding *f = r->forwardings.items[at];
+        struct region_forwarded_request *f = r->forwardings.items[at];
         uint64_t id = f->id;
         if (!f->failed && region_now_ms(r) >= f->deadline_ms)
             f->failed = f->channel ? ERR_TIMEOUT : ERR_REGION_UNREACHABLE;
@@ -229,7 +230,7 @@ void forwarded_requests_close(struct region *r)
 void region_on_forwarded_response(struct region *r, uint64_t channel, const struct feed_answer *a)
 {
     size_t at = index_of(r, a->id);
-    struct region_forwarding *f = at < r->forwardings.n ? r->forwardings.items[at] : NULL;
+    struct region_forwarded_request *f = at < r->forwardings.n ? r->forwardings.items[at] : NULL;
     if (!f || f->id != a->id || f->channel != channel)
         return;
     if (a->status > STATUS_UNKNOWN)
@@ -265,8 +266,9 @@ bool region_on_relay_frame(struct region *r, struct channel *c, const struct fee
     if (feed_decode_frame(f->request, &inner) != ERR_OK || inner.type != FEED_REQUEST ||
         c->member || !region_name_is_valid(f->from) || !region_name_is_valid(f->to))
         return false;
-    struct region_forwarding how = { .caller = { c->id, inner.request.id } };
-    bool accepted = accepts_requests(r, c) && region_find(region_active_table(r), f->from) >= 0 &&
+    struct region_forwarded_request how = { .caller = { c->id, inner.request.id } };
+    bool accepted = accepts_requests(r, c) &&
+                    region_find_index_by_name(region_active_table(r), f->from) >= 0 &&
                     !span_equal(f->from, region_own_name(r));
     if (accepted && span_equal(f->to, region_own_name(r))) {
         r->hooks->request(r->n, how.caller, f->from, &inner.request);

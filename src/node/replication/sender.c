@@ -61,7 +61,7 @@ void stream_sender_on_frame(struct region *r, struct channel *c, const struct fe
 static enum spool_read send_batch(struct region *r, struct channel *c, struct stream_sender *s)
 {
     struct feed_frame f = { FEED_BATCH, .batch = { .id = s->id, .first = s->sent + 1 } };
-    struct region_dot last = { s->origin, s->sent }, next = { s->origin, s->sent + 1 };
+    struct region_record_id last = { s->origin, s->sent }, next = { s->origin, s->sent + 1 };
     struct span records;
     size_t count;
     enum spool_read got = outbox_read_records(&r->outbox, s->group, next, &records, &count);
@@ -128,7 +128,7 @@ static void step_comparison(struct region *r, struct channel *c)
         region_schedule_work(r, 0);
 }
 
-void stream_sender_send_due(struct region *r, struct channel *c)
+void stream_sender_send_due_batches(struct region *r, struct channel *c)
 {
     for (size_t i = c->supplies.n; i-- > 0;) {
         struct stream_sender *s = &c->supplies.items[i];

@@ -426,7 +426,7 @@ static void load(struct spool *s, struct block *b)
         thread_submit(s->dir->worker, &read_job(s, b)->job);
 }
 
-void spool_load_block_now(struct spool *s, uint64_t number)
+void spool_load_block_synchronously(struct spool *s, uint64_t number)
 {
     struct block *b = block_with(s, number);
     struct segment_file f = { 0 };

@@ -52,7 +52,7 @@ enum spool_read { SPOOL_READY, SPOOL_LOADING, SPOOL_MISSING };
 /* Returns the entries from `number` to the end of their block, valid until the spool changes. */
 enum spool_read spool_read(struct spool *s, uint64_t number, struct span *entries, size_t *count);
 /* Loads the entry's block synchronously if it is not in memory. */
-void spool_load_block_now(struct spool *s, uint64_t number);
+void spool_load_block_synchronously(struct spool *s, uint64_t number);
 
 uint64_t spool_last_entry_number(const struct spool *s); /* 0 if the spool is empty */
 /* Returns the first stored number after `number`, or 0. */

@@ -101,7 +101,7 @@ void standby_on_gossip(struct region *r, const struct channel *c)
     struct region_table t, next;
     if (!own || standby_mode_is_on(r) || !read_tables(r, c, &t, &next) || t.epoch <= own->epoch)
         return;
-    int place = region_find(&t, region_own_name(r));
+    int place = region_find_index_by_name(&t, region_own_name(r));
     if (place < 0 || t.regions[place].origin == origin)
         return;
     r->standby = (struct standby){ .replaced = origin };
@@ -130,7 +130,7 @@ static int64_t reported_silence_s(struct region *r, const struct channel *c,
         return h->fault == FEED_STANDBY ? INT64_MAX : -1;
     if (h->age_ms > REGION_AWAY_MS && h->fault != FEED_STANDBY)
         return -1;
-    int place = region_find(&t, region_own_name(r));
+    int place = region_find_index_by_name(&t, region_own_name(r));
     for (int i = 0; i <= place; i++)
         if (!span_varint(&silences, &seconds))
             return -1;
@@ -176,13 +176,13 @@ static bool has_no_objection(struct region *r, struct span name)
         if (c->up && c->misses_us && span_is(name, c->name))
             return true;
         if (read_tables(r, c, &t, &next) && t.epoch >= region_active_table(r)->epoch &&
-            region_find(next.epoch ? &next : &t, name) < 0)
+            region_find_index_by_name(next.epoch ? &next : &t, name) < 0)
             return true;
     }
     return false;
 }
 
-struct span standby_region_blocking_takeover(struct region *r)
+struct span standby_find_region_that_blocks_takeover(struct region *r)
 {
     const struct region_table *t = region_active_table(r);
     for (size_t i = 0; i < r->channels.n; i++)
@@ -209,7 +209,7 @@ enum err standby_take_over(struct region *r, struct waiter *t)
     if (c) {
         command.kind = REGION_DO_GOSSIP;
         command.bytes = buf_all(&c->word);
-        command.number = region_sync_find_groups_that_may_fork(r->sync, command.bytes);
+        command.number = region_sync_find_possibly_diverged_groups(r->sync, command.bytes);
     }
     return region_propose_command(r, &command, t);
 }
@@ -228,7 +228,7 @@ void standby_tick(struct region *r)
         store_witness(r);
         return;
     }
-    if (!replica_is_established_leader(r->n) || standby_region_blocking_takeover(r).len)
+    if (!replica_is_established_leader(r->n) || standby_find_region_that_blocks_takeover(r).len)
         return;
     s->retry_ms = region_now_ms(r) + NODE_TICK_MS;
     if (standby_take_over(r, NULL) == ERR_OK)
@@ -244,26 +244,28 @@ void standby_raise_alarms(struct region *r)
     for (size_t i = 0; i < r->channels.n; i++) {
         const struct channel *c = r->channels.items[i];
         if (c->up && c->fault == FEED_DUPLICATE)
-            alarms_raise(r, TROUBLE_DUPLICATE, span_text(c->name),
-                         "Two clusters run as %s. One is on standby and refuses shared writes",
-                         c->name);
+            region_alarms_raise(
+                r, TROUBLE_DUPLICATE, span_text(c->name),
+                "Two clusters run as %s. One is on standby and refuses shared writes", c->name);
     }
     if (!standby_mode_is_on(r) || !replica_is_caught_up(r->n))
         return;
-    struct span awaited = standby_region_blocking_takeover(r), witness = find_witness(r);
+    struct span awaited = standby_find_region_that_blocks_takeover(r), witness = find_witness(r);
     if (witness.len)
-        alarms_raise(r, TROUBLE_DUPLICATE, self,
-                     "Two clusters run as %.*s, and %.*s has heard the other. This one is on "
-                     "standby and refuses shared writes",
-                     SPAN_ARG(self), SPAN_ARG(witness));
+        region_alarms_raise(
+            r, TROUBLE_DUPLICATE, self,
+            "Two clusters run as %.*s, and %.*s has heard the other. This one is on "
+            "standby and refuses shared writes",
+            SPAN_ARG(self), SPAN_ARG(witness));
     else if (awaited.len)
-        alarms_raise(r, TROUBLE_STANDBY, self,
-                     "This cluster refuses shared writes until %.*s reports that it hears no other "
-                     "%.*s",
-                     SPAN_ARG(awaited), SPAN_ARG(self));
+        region_alarms_raise(
+            r, TROUBLE_STANDBY, self,
+            "This cluster refuses shared writes until %.*s reports that it hears no other "
+            "%.*s",
+            SPAN_ARG(awaited), SPAN_ARG(self));
 }
 
-enum feed_fault standby_get_fault_code(const struct region *r)
+enum feed_fault standby_get_replication_error_code(const struct region *r)
 {
     return !standby_mode_is_on(r) ? FEED_NO_FAULT
            : find_witness(r).len  ? FEED_DUPLICATE

@@ -35,7 +35,7 @@ static struct region_overview overview(const struct region *r, struct span name,
     struct region_overview o = { .name = arena_copy(arena, name), .state = "away", .error = "" };
     o.standing = region_health_status(r->n, name);
     if (span_equal(name, region_own_name(r))) {
-        bool left = regions_removal_reason(r->n->machine.regions) == REGION_END_LEFT;
+        bool left = regions_local_region_removal_reason(r->n->machine.regions) == REGION_END_LEFT;
         o.self = o.connected = true;
         o.state = left ? "left" : state_name(r->state);
         o.epoch = t ? t->epoch : 0;
@@ -44,7 +44,7 @@ static struct region_overview overview(const struct region *r, struct span name,
     o.round_trip_us = region_round_trip_us(r->n, name);
     if (!x)
         return o;
-    if (!t || region_find(t, name) < 0)
+    if (!t || region_find_index_by_name(t, name) < 0)
         o.state = "proposed";
     else if (remote_region_is_alive(r, x))
         o.state = state_name(x->state);
@@ -72,14 +72,14 @@ void region_status(struct node *n, struct arena *arena, struct region_status *ou
     for (size_t i = 0; t && i < t->n_regions; i++)
         list[out->n_regions++] = overview(r, t->regions[i].name, arena);
     for (size_t i = 0; next && i < next->n_regions; i++)
-        if (!t || region_find(t, next->regions[i].name) < 0)
+        if (!t || region_find_index_by_name(t, next->regions[i].name) < 0)
             list[out->n_regions++] = overview(r, next->regions[i].name, arena);
-    if (regions_removal_reason(n->machine.regions) &&
-        (!next || region_find(next, region_own_name(r)) < 0))
+    if (regions_local_region_removal_reason(n->machine.regions) &&
+        (!next || region_find_index_by_name(next, region_own_name(r)) < 0))
         list[out->n_regions++] = overview(r, region_own_name(r), arena);
-    alarms_check(r);
+    region_alarms_check(r);
     out->regions = list;
-    out->alarms = alarms_list(r, arena, &out->n_alarms);
+    out->alarms = region_alarms_list(r, arena, &out->n_alarms);
     out->outbox_bytes = outbox_bytes(&r->outbox);
     out->tombstones = region_count_tombstones(n->machine.region);
 }
@@ -92,7 +92,7 @@ void region_update_gauges(struct node *n, struct gauges *g)
     g->region_epoch = (double)region_active_table(r)->epoch;
     g->region_fenced = region_home_lease_state(n) == REGION_LEASE_LOST;
     g->region_outbox_bytes = (double)outbox_bytes(&r->outbox);
-    g->region_waiting_bytes = (double)receivers_queued_bytes(r);
+    g->region_waiting_bytes = (double)stream_receivers_queued_bytes(r);
     g->region_tombstones = (double)region_count_tombstones(n->machine.region);
     g->region_conflicts = (double)region_conflict_count(r);
 }

@@ -59,7 +59,7 @@ static void receive(struct region *r, const struct feed_table_relay *f)
     x->state = f->state;
     struct region_command gossip = { .kind = REGION_DO_GOSSIP, .bytes = f->gossip };
     if (news) /* If the proposal fails, the next frame brings the same gossip again. */
-        region_propose_with_cluster_id(r, gossip, region_federation_id(r), NULL);
+        region_propose_command_with_cluster_id(r, gossip, region_federation_id(r), NULL);
 }
 
 void region_table_relay_on_frame(struct region *r, const struct channel *c,
@@ -103,9 +103,9 @@ bool region_is_reachable_for_table_change(const struct region *r, const struct r
     const struct region_table *t = region_active_table(r);
     if (remote_region_is_alive(r, x) || !region_is_reachable(r, x) || !c->prefix.len)
         return region_is_reachable(r, x);
-    const struct region_rule *rule = region_get_prefix_rule(t, c->prefix);
+    const struct region_prefix_rule *rule = region_get_prefix_rule(t, c->prefix);
     uint32_t groups = 0;
-    if (rule && region_in_group(t, x->name, rule->group))
+    if (rule && region_is_in_replication_group(t, x->name, rule->group))
         groups = UINT32_C(1) << (region_group_find(t, rule->group) - t->groups);
     const struct remote *via = region_find_relay_to_target(r, x->name, groups);
     return via && (is_listed(c, via->name) || !is_listed(c, x->name));

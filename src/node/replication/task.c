@@ -2,42 +2,42 @@
  * clock skew, moving a home and repairing data. */
 #include "node/replication/task.h"
 
-void task_end(struct region_task_run *t, enum err e)
+void region_admin_task_finish(struct region_admin_task_run *t, enum err e)
 {
     t->result.err = e;
     t->step = NULL;
 }
 
-void task_set_step(struct region *r, struct region_task_run *t, task_step *step)
+void region_admin_task_set_step(struct region *r, struct region_admin_task_run *t, task_step *step)
 {
     t->step = step;
     t->step_ms = region_now_ms(r);
     region_schedule_work(r, 0);
 }
 
-uint64_t task_table_epoch(const struct region *r)
+uint64_t region_get_current_table_epoch(const struct region *r)
 {
     return region_active_table(r) ? region_active_table(r)->epoch : 0;
 }
 
 static void replied(struct waiter *waiter, const struct reply *reply)
 {
-    struct region_task_run *t = (struct region_task_run *)waiter;
+    struct region_admin_task_run *t = (struct region_admin_task_run *)waiter;
     t->proposed = reply->err;
     region_schedule_work(t->proposer.room, 0);
 }
 
-void task_propose(struct region *r, struct region_task_run *t, enum region_command_kind kind,
-                  bool flag, task_step *next)
+void region_admin_task_propose_command(struct region *r, struct region_admin_task_run *t,
+                                       enum region_command_kind kind, bool flag, task_step *next)
 {
     struct region_command c = { .kind = (uint8_t)kind, .flag = flag };
     t->proposed = region_propose_command(r, &c, &t->proposer.waiter);
-    task_set_step(r, t, next);
+    region_admin_task_set_step(r, t, next);
 }
 
 /* ---- draining, rejoining, clocks ---- */
 
-static void drain_wait(struct region *r, struct region_task_run *t)
+static void drain_wait(struct region *r, struct region_admin_task_run *t)
 {
     for (size_t i = 0; i < r->remotes.n; i++) {
         uint64_t missing = remote_region_count_unacked_records(r, r->remotes.items[i]->name);
@@ -47,15 +47,15 @@ static void drain_wait(struct region *r, struct region_task_run *t)
             return;
         }
     }
-    if (task_runs_at_home(r))
+    if (region_is_home_of_any_prefix(r))
         EXPLAIN(t, "this region is still a home: move it with confman region home PREFIX REGION");
-    task_end(t, ERR_OK);
+    region_admin_task_finish(t, ERR_OK);
 }
 
-static void drain_begin(struct region *r, struct region_task_run *t)
+static void drain_begin(struct region *r, struct region_admin_task_run *t)
 {
-    if (!task_refuse_last_copy(r, t, region_own_name(r)))
-        task_propose(r, t, REGION_DO_DRAIN, true, drain_wait);
+    if (!region_admin_task_fail_if_last_replica(r, t, region_own_name(r)))
+        region_admin_task_propose_command(r, t, REGION_DO_DRAIN, true, drain_wait);
 }
 
 static const struct channel *find_split_channel(const struct region *r, struct span region)
@@ -81,36 +81,36 @@ static bool may_be_removed(const struct region *r)
     return table->n_regions > 1;
 }
 
-static void rejoin_propose(struct region *r, struct region_task_run *t)
+static void rejoin_propose(struct region *r, struct region_admin_task_run *t)
 {
     t->task.change = (struct region_change){ .kind = REGION_CHANGE_REJOIN };
-    if (regions_removal_reason(r->n->machine.regions))
-        task_set_step(r, t, task_change_begin);
-    else if (regions_is_drained(r->n->machine.regions))
-        task_propose(r, t, REGION_DO_DRAIN, false, task_await_adoption);
+    if (regions_local_region_removal_reason(r->n->machine.regions))
+        region_admin_task_set_step(r, t, task_change_begin);
+    else if (regions_local_region_is_drained(r->n->machine.regions))
+        region_admin_task_propose_command(r, t, REGION_DO_DRAIN, false, task_await_adoption);
     else if (may_be_removed(r))
         EXPLAIN(t, "no other region is heard, so this one cannot tell whether it was removed. "
                    "Check the network, then run the command again");
     else
-        task_set_step(r, t, task_await_adoption);
+        region_admin_task_set_step(r, t, task_await_adoption);
 }
 
-static void rejoin_begin(struct region *r, struct region_task_run *t)
+static void rejoin_begin(struct region *r, struct region_admin_task_run *t)
 {
     const struct channel *c = find_split_channel(r, t->task.region);
     if (t->task.region.len && !c && !remote_region_find(r, t->task.region)) {
-        task_end(t, ERR_REGION_UNKNOWN);
+        region_admin_task_finish(t, ERR_REGION_UNKNOWN);
         return;
     }
     if (c && r->sync_proposer.waiter.waiting)
         /* Wait until the pending sync command is applied. It may drop tombstones, which would
          * change the result of the next check. */
         return;
-    if (c && region_sync_would_lose_deletions(r->sync, buf_all(&c->word))) {
+    if (c && region_sync_new_table_would_undo_deletions(r->sync, buf_all(&c->word))) {
         EXPLAIN(t, "this region no longer remembers all that it deleted or revoked since the "
                    "split, so a rejoin would undo that. Keep this side instead, or export its "
                    "data and add it to the other side with empty disks");
-        task_end(t, ERR_REGION_SPLIT);
+        region_admin_task_finish(t, ERR_REGION_SPLIT);
         return;
     }
     if (t->task.region.len)
@@ -119,17 +119,18 @@ static void rejoin_begin(struct region *r, struct region_task_run *t)
         struct region_command word = { .kind = REGION_DO_GOSSIP,
                                        .flag = true,
                                        .bytes = buf_all(&c->word) };
-        t->proposed = region_propose_with_cluster_id(r, word, c->federation, &t->proposer.waiter);
+        t->proposed =
+            region_propose_command_with_cluster_id(r, word, c->federation, &t->proposer.waiter);
     }
-    task_set_step(r, t, rejoin_propose);
+    region_admin_task_set_step(r, t, rejoin_propose);
 }
 
-static void takeover_wait(struct region *r, struct region_task_run *t)
+static void takeover_wait(struct region *r, struct region_admin_task_run *t)
 {
     if (r->term && !regions_writer_id_change_reason(r->n->machine.regions))
-        task_set_step(r, t, rejoin_propose);
+        region_admin_task_set_step(r, t, rejoin_propose);
     else
-        task_explain_awaited_region(r, t);
+        region_admin_task_report_blocking_region(r, t);
 }
 
 static task_step begin_task;
@@ -137,52 +138,52 @@ static task_step begin_task;
 /* Starts an operator task on a cluster that is on standby (standby.c). Most tasks must wait until
  * the standby has ended. Two tasks end it at once: a forced rejoin, and the forced removal of the
  * unreachable region that keeps this cluster from taking over. */
-static void begin_on_standby(struct region *r, struct region_task_run *t)
+static void begin_on_standby(struct region *r, struct region_admin_task_run *t)
 {
     bool rejoins = t->task.kind == REGION_TASK_REJOIN && t->task.force;
     bool removes = t->task.change.kind == REGION_CHANGE_REMOVE && t->task.change.force &&
-                   span_equal(t->task.change.name, standby_region_blocking_takeover(r)) &&
+                   span_equal(t->task.change.name, standby_find_region_that_blocks_takeover(r)) &&
                    !remote_region_is_alive(r, remote_region_find(r, t->task.change.name));
-    if (!rejoins && standby_get_fault_code(r) == FEED_DUPLICATE) {
-        task_end(t, ERR_REGION_STANDBY);
+    if (!rejoins && standby_get_replication_error_code(r) == FEED_DUPLICATE) {
+        region_admin_task_finish(t, ERR_REGION_STANDBY);
     } else if (rejoins || removes) {
         t->proposed = standby_take_over(r, &t->proposer.waiter);
-        task_set_step(r, t, rejoins ? takeover_wait : begin_task);
+        region_admin_task_set_step(r, t, rejoins ? takeover_wait : begin_task);
     } else {
         EXPLAIN(t, "%s", err_native_text(ERR_REGION_STANDBY));
     }
 }
 
-static void accept_begin(struct region *r, struct region_task_run *t)
+static void accept_begin(struct region *r, struct region_admin_task_run *t)
 {
-    int64_t held_ms = receivers_max_future_timestamp_ms(r);
+    int64_t held_ms = stream_receivers_max_future_timestamp_ms(r);
     int64_t own_ms = region_hlc_ms(region_last_hlc(r->n->machine.region));
     int64_t ms = held_ms > own_ms ? held_ms : own_ms;
     if (!region_clock_skew_wait_ms(r->n->machine.region, region_hlc(ms),
                                    loop_wall_ms(r->n->loop))) {
         EXPLAIN(t, "no record here is ahead of the clock; if an alarm says so, run this in the "
                    "region that it names");
-        task_end(t, ERR_REGION_THERE);
+        region_admin_task_finish(t, ERR_REGION_THERE);
         return;
     }
     t->task.change = (struct region_change){ .kind = REGION_CHANGE_ACCEPT,
                                              .id = (uint64_t)ms + REGION_AHEAD_MS };
-    task_set_step(r, t, task_change_begin);
+    region_admin_task_set_step(r, t, task_change_begin);
 }
 
-static void restamp_wait(struct region *r, struct region_task_run *t)
+static void restamp_wait(struct region *r, struct region_admin_task_run *t)
 {
     const struct regions *table = r->n->machine.regions;
     const struct region_state *s = r->n->machine.region;
     if (regions_local_writer_id(table) == t->origin || regions_writer_id_change_reason(table)) {
-        task_explain_awaited_region(r, t);
+        region_admin_task_report_blocking_region(r, t);
     } else if (region_clock_skew_wait_ms(s, region_last_hlc(s),
                                          loop_wall_ms(r->n->loop) + REGION_AHEAD_MS)) {
         EXPLAIN(t, "the writes still have future timestamps, because some region did not report "
                    "what it has applied. Run this again when all regions are up");
-        task_end(t, ERR_REGION_PENDING);
+        region_admin_task_finish(t, ERR_REGION_PENDING);
     } else {
-        task_set_step(r, t, task_await_adoption);
+        region_admin_task_set_step(r, t, task_await_adoption);
     }
 }
 
@@ -199,7 +200,7 @@ static const struct remote *find_slower_clock(const struct region *r)
     return NULL;
 }
 
-static void restamp_begin(struct region *r, struct region_task_run *t)
+static void restamp_begin(struct region *r, struct region_admin_task_run *t)
 {
     /* Wait for a fresh heartbeat from each reachable region, to learn what it has applied. */
     for (size_t i = 0; i < r->remotes.n; i++)
@@ -212,45 +213,47 @@ static void restamp_begin(struct region *r, struct region_task_run *t)
         EXPLAIN(t, "the clock here is still ahead of the clock in %s: correct the wrong one first",
                 slower->channel.name);
     if (slower || clock_skew_blocks_writes(r))
-        task_end(t, ERR_REGION_CLOCK_SKEW);
+        region_admin_task_finish(t, ERR_REGION_CLOCK_SKEW);
     else if (region_clock_skew_wait_ms(r->n->machine.region,
                                        region_sync_max_replicated_hlc(r->sync),
                                        loop_wall_ms(r->n->loop)))
-        task_end(t, ERR_REGION_STAMPS_APPLIED);
+        region_admin_task_finish(t, ERR_REGION_STAMPS_APPLIED);
     else
-        task_propose(r, t, REGION_DO_RESTAMP, false, restamp_wait);
+        region_admin_task_propose_command(r, t, REGION_DO_RESTAMP, false, restamp_wait);
 }
 
 /* ---- homes ---- */
 
-static void home_wait(struct region *r, struct region_task_run *t)
+static void home_wait(struct region *r, struct region_admin_task_run *t)
 {
-    const struct region_rule *rule = region_get_prefix_rule(region_active_table(r), t->task.prefix);
+    const struct region_prefix_rule *rule =
+        region_get_prefix_rule(region_active_table(r), t->task.prefix);
     if (!rule) {
-        task_end(t, ERR_REGION_RULE);
+        region_admin_task_finish(t, ERR_REGION_RULE);
         return;
     }
-    struct region_home home = regions_get_home(r->n->machine.regions, rule);
+    struct region_home_status home = regions_get_home_region_status(r->n->machine.regions, rule);
     if (span_equal(home.region, t->task.region) && !home.handed.len)
-        task_end(t, ERR_OK);
+        region_admin_task_finish(t, ERR_OK);
     else
         EXPLAIN(t, "%.*s has not taken the home yet", SPAN_ARG(t->task.region));
 }
 
-static void home_begin(struct region *r, struct region_task_run *t)
+static void home_begin(struct region *r, struct region_admin_task_run *t)
 {
     bool here = span_equal(t->task.region, region_own_name(r));
-    struct region_move m = { REGION_MOVE_HAND, t->task.prefix, t->task.region };
+    struct region_home_move m = { REGION_MOVE_HAND, t->task.prefix, t->task.region };
     const struct remote *x = remote_region_find(r, t->task.region);
-    const struct region_rule *rule = region_get_prefix_rule(region_active_table(r), t->task.prefix);
-    if (!rule || region_find(region_active_table(r), t->task.region) < 0) {
-        task_end(t, x || here ? ERR_REGION_RULE : ERR_REGION_UNKNOWN);
+    const struct region_prefix_rule *rule =
+        region_get_prefix_rule(region_active_table(r), t->task.prefix);
+    if (!rule || region_find_index_by_name(region_active_table(r), t->task.region) < 0) {
+        region_admin_task_finish(t, x || here ? ERR_REGION_RULE : ERR_REGION_UNKNOWN);
         return;
     }
-    if (!region_in_group(region_active_table(r), t->task.region, rule->group)) {
+    if (!region_is_in_replication_group(region_active_table(r), t->task.region, rule->group)) {
         EXPLAIN(t, "%.*s is not one of the regions that share %.*s", SPAN_ARG(t->task.region),
                 SPAN_ARG(rule->prefix));
-        task_end(t, ERR_REGION_ABSENT);
+        region_admin_task_finish(t, ERR_REGION_ABSENT);
         return;
     }
     /* Refuse to move the home to an unreachable or drained region, since no region could write
@@ -260,11 +263,11 @@ static void home_begin(struct region *r, struct region_task_run *t)
     if (!here && (!reached || x->state == FEED_DRAINED)) {
         if (!reached)
             region_explain_unreachable(r, "", t->task.region, t->detail);
-        task_end(t, reached ? ERR_REGION_DRAINED : ERR_REGION_UNREACHABLE);
+        region_admin_task_finish(t, reached ? ERR_REGION_DRAINED : ERR_REGION_UNREACHABLE);
         return;
     }
-    if (!here && region_peer_lacks_auth(r, x->name)) {
-        task_end(t, ERR_REGION_AUTH_OFF);
+    if (!here && region_auth_is_on_but_off_in_peer(r, x->name)) {
+        region_admin_task_finish(t, ERR_REGION_AUTH_OFF);
         return;
     }
     if (here && t->task.force && home_lease_lacks_quorum(r)) {
@@ -273,13 +276,13 @@ static void home_begin(struct region *r, struct region_task_run *t)
                    "--force");
         /* Fail only after RETRY_MS, because the other regions may be reconnecting. */
         if (region_now_ms(r) - t->begun_ms >= RETRY_MS)
-            task_end(t, ERR_REGION_FENCED);
+            region_admin_task_finish(t, ERR_REGION_FENCED);
         return;
     }
     if (here && t->task.force)
-        m = (struct region_move){ .kind = REGION_MOVE_FORCE, .prefix = t->task.prefix };
+        m = (struct region_home_move){ .kind = REGION_MOVE_FORCE, .prefix = t->task.prefix };
     t->proposed = region_propose_home_move(r, &m, &t->proposer.waiter);
-    task_set_step(r, t, home_wait);
+    region_admin_task_set_step(r, t, home_wait);
 }
 
 /* ---- repairs ---- */
@@ -295,7 +298,7 @@ static const struct remote *find_differing_region(const struct region *r, struct
     return NULL;
 }
 
-static void repair_wait(struct region *r, struct region_task_run *t)
+static void repair_wait(struct region *r, struct region_admin_task_run *t)
 {
     struct region_sync_status s = region_sync_status(r->sync);
     t->result.compared = s.repairs - t->repairs;
@@ -306,33 +309,33 @@ static void repair_wait(struct region *r, struct region_task_run *t)
     else if (s.repairing)
         EXPLAIN(t, "the comparison goes on");
     if (!r->term)
-        task_end(t, ERR_LEADER_CHANGED);
+        region_admin_task_finish(t, ERR_LEADER_CHANGED);
     else if (!s.repairing && x)
-        task_end(t, ERR_REGION_WAITING);
+        region_admin_task_finish(t, ERR_REGION_WAITING);
     else if (!s.repairing) {
         enum err e = region_check_repair_completed(r, t->task.region, &t->result, t->detail);
         if (e != ERR_REGION_WAITING)
-            task_end(t, e);
+            region_admin_task_finish(t, e);
     }
 }
 
-static void repair_begin(struct region *r, struct region_task_run *t)
+static void repair_begin(struct region *r, struct region_admin_task_run *t)
 {
     const struct remote *x = remote_region_find(r, t->task.region);
     if (t->task.region.len && !remote_region_is_alive(r, x)) {
-        task_end(t, x ? ERR_REGION_UNREACHABLE : ERR_REGION_UNKNOWN);
+        region_admin_task_finish(t, x ? ERR_REGION_UNREACHABLE : ERR_REGION_UNKNOWN);
         return;
     }
     t->repairs = region_sync_status(r->sync).repairs;
     t->repaired = region_get_stats(r->n->machine.region).repaired;
     region_sync_schedule_repair(r->sync, t->task.region);
     r->sync_due = true;
-    task_set_step(r, t, repair_wait);
+    region_admin_task_set_step(r, t, repair_wait);
 }
 
 /* ---- running tasks ---- */
 
-static void begin_task(struct region *r, struct region_task_run *t)
+static void begin_task(struct region *r, struct region_admin_task_run *t)
 {
     static task_step *const first[] = {
         [REGION_TASK_CHANGE] = task_change_check,  [REGION_TASK_DRAIN] = drain_begin,
@@ -342,76 +345,77 @@ static void begin_task(struct region *r, struct region_task_run *t)
     };
     bool founds = t->task.kind == REGION_TASK_CHANGE && t->task.change.kind == REGION_CHANGE_FOUND;
     if (founds || (r->term && region_active_table(r)))
-        task_set_step(r, t, first[t->task.kind]);
+        region_admin_task_set_step(r, t, first[t->task.kind]);
     else if (!region_active_table(r))
-        task_end(t, ERR_REGION_NONE);
+        region_admin_task_finish(t, ERR_REGION_NONE);
     else if (!replica_is_leader(r->n))
-        task_end(t, ERR_NO_LEADER);
+        region_admin_task_finish(t, ERR_NO_LEADER);
     else if (standby_mode_is_on(r) && replica_is_established_leader(r->n))
         begin_on_standby(r, t);
 }
 
-struct region_task_run *region_admin_task_start(struct node *n, const struct region_task *task,
-                                                region_task_callback *done, void *context)
+struct region_admin_task_run *region_admin_task_start(struct node *n,
+                                                      const struct region_admin_task *task,
+                                                      region_task_callback *done, void *context)
 {
     static const struct waiter_ops ops = { .replied = replied };
     struct region *r = n->state.region;
-    struct region_task_run *t = mem_alloc(&n->alloc, sizeof(*t));
-    *t = (struct region_task_run){ .proposer = { { .ops = &ops }, r },
-                                   .task = *task,
-                                   .begun_ms = region_now_ms(r),
-                                   .done = done,
-                                   .context = context };
+    struct region_admin_task_run *t = mem_alloc(&n->alloc, sizeof(*t));
+    *t = (struct region_admin_task_run){ .proposer = { { .ops = &ops }, r },
+                                         .task = *task,
+                                         .begun_ms = region_now_ms(r),
+                                         .done = done,
+                                         .context = context };
     arena_open(&t->arena, &n->alloc);
     t->task.prefix = arena_copy(&t->arena, task->prefix);
     t->task.region = arena_copy(&t->arena, task->region);
     t->task.change = (struct region_change){ 0 };
-    task_set_step(r, t, begin_task);
+    region_admin_task_set_step(r, t, begin_task);
     if (task->kind == REGION_TASK_CHANGE) {
         buf_reset(&r->scratch);
         region_change_encode(&task->change, &r->scratch);
         struct span copy = arena_copy(&t->arena, buf_all(&r->scratch));
         if (region_change_decode(copy, &t->arena, &t->task.change) != ERR_OK)
-            task_end(t, ERR_BAD_REQUEST);
+            region_admin_task_finish(t, ERR_BAD_REQUEST);
     }
     VEC_PUSH(&r->tasks, &n->alloc, t);
     return t;
 }
 
-void region_admin_task_cancel(struct node *n, struct region_task_run *t)
+void region_admin_task_cancel_without_callback(struct node *n, struct region_admin_task_run *t)
 {
     t->done = NULL;
     region_schedule_work(n->state.region, 0);
 }
 
-static void stop_task(struct region *r, struct region_task_run *t)
+static void stop_task(struct region *r, struct region_admin_task_run *t)
 {
     (void)r;
-    task_end(t, ERR_OK);
+    region_admin_task_finish(t, ERR_OK);
 }
 
-void region_admin_task_stop(struct node *n, struct region_task_run *t)
+void region_admin_task_request_stop(struct node *n, struct region_admin_task_run *t)
 {
     if (t->step)
-        task_set_step(n->state.region, t, stop_task);
+        region_admin_task_set_step(n->state.region, t, stop_task);
 }
 
-static void advance(struct region *r, struct region_task_run *t)
+static void advance(struct region *r, struct region_admin_task_run *t)
 {
     task_step *step = t->step;
     bool late = region_now_ms(r) - t->begun_ms >= t->task.timeout_ms || r->n->state.stopping;
     if (t->proposed != ERR_OK && step != task_change_logged) {
-        task_end(t, t->proposed);
+        region_admin_task_finish(t, t->proposed);
     } else if (region_now_ms(r) >= t->not_before_ms) {
         t->detail[0] = 0;
         step(r, t);
     }
     /* Time out only if the task is still at the same step, and so made no progress. */
     if (late && t->step == step)
-        task_end(t, step == task_await_adoption ? ERR_OK : ERR_REGION_WAITING);
+        region_admin_task_finish(t, step == task_await_adoption ? ERR_OK : ERR_REGION_WAITING);
 }
 
-static void task_free(struct region *r, struct region_task_run *t)
+static void task_free(struct region *r, struct region_admin_task_run *t)
 {
     arena_close(&t->arena);
     mem_free(&r->n->alloc, t, sizeof(*t));
@@ -420,7 +424,7 @@ static void task_free(struct region *r, struct region_task_run *t)
 void region_admin_tasks_advance(struct region *r)
 {
     for (size_t i = r->tasks.n; i-- > 0;) {
-        struct region_task_run *t = r->tasks.items[i];
+        struct region_admin_task_run *t = r->tasks.items[i];
         if (t->step && !t->proposer.waiter.waiting)
             advance(r, t);
         if (t->step)
@@ -428,7 +432,7 @@ void region_admin_tasks_advance(struct region *r)
         CHECK(!t->proposer.waiter.waiting);
         r->tasks.items[i] = r->tasks.items[--r->tasks.n];
         t->result.detail = t->detail;
-        t->result.epoch = task_table_epoch(r);
+        t->result.epoch = region_get_current_table_epoch(r);
         if (t->done)
             t->done(t->context, &t->result);
         task_free(r, t);

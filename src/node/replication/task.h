@@ -10,12 +10,12 @@ enum {
     ADOPTION_WAIT_MS = 3000,
 };
 
-typedef void task_step(struct region *r, struct region_task_run *t);
+typedef void task_step(struct region *r, struct region_admin_task_run *t);
 
-struct region_task_run {
+struct region_admin_task_run {
     struct proposer proposer;
     struct arena arena;
-    struct region_task task;
+    struct region_admin_task task;
     task_step *step;   /* NULL once the task has ended */
     enum err proposed; /* the result of the task's last command */
     int64_t step_ms, not_before_ms, begun_ms;
@@ -32,23 +32,24 @@ struct region_task_run {
 
 /* ---- task.c ---- */
 
-void task_end(struct region_task_run *t, enum err e);
-void task_set_step(struct region *r, struct region_task_run *t, task_step *step);
+void region_admin_task_finish(struct region_admin_task_run *t, enum err e);
+void region_admin_task_set_step(struct region *r, struct region_admin_task_run *t, task_step *step);
 /* Returns the epoch of the region table, or 0 if there is no table. */
-uint64_t task_table_epoch(const struct region *r);
+uint64_t region_get_current_table_epoch(const struct region *r);
 /* Proposes a command. `next` runs once it is applied. */
-void task_propose(struct region *r, struct region_task_run *t, enum region_command_kind kind,
-                  bool flag, task_step *next);
+void region_admin_task_propose_command(struct region *r, struct region_admin_task_run *t,
+                                       enum region_command_kind kind, bool flag, task_step *next);
 
 /* ---- task_table.c ---- */
 
 task_step task_change_check, task_change_begin, task_change_logged, task_await_adoption;
-void task_explain_awaited_region(struct region *r, struct region_task_run *t);
+void region_admin_task_report_blocking_region(struct region *r, struct region_admin_task_run *t);
 /* True if this region is the home of any prefix. */
-bool task_runs_at_home(const struct region *r);
+bool region_is_home_of_any_prefix(const struct region *r);
 /* Fails the task and returns true if region `name` holds the only copy of some data, unless the
  * task has --force. */
-bool task_refuse_last_copy(struct region *r, struct region_task_run *t, struct span name);
+bool region_admin_task_fail_if_last_replica(struct region *r, struct region_admin_task_run *t,
+                                            struct span name);
 
 /* ---- task_drill.c ---- */
 

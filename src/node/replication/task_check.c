@@ -21,7 +21,8 @@ static bool explain_existing_key(void *context, struct span key, const struct kv
     return false;
 }
 
-static const char *how_to_change(const struct region_table *table, const struct region_rule *rule)
+static const char *how_to_change(const struct region_table *table,
+                                 const struct region_prefix_rule *rule)
 {
     if (span_is(rule->prefix, "confman/"))
         return ", and keeps it";
@@ -32,8 +33,8 @@ static const char *how_to_change(const struct region_table *table, const struct 
            "regions. To end the sharing: confman region unshare";
 }
 
-void region_explain_share_prefix_error(struct region *r, struct span prefix, enum err e,
-                                       char *detail)
+void region_explain_why_prefix_cannot_be_shared(struct region *r, struct span prefix, enum err e,
+                                                char *detail)
 {
     const struct region_table *table = region_active_table(r);
     if (e == ERR_REGION_TYPE_KEYS)
@@ -41,21 +42,22 @@ void region_explain_share_prefix_error(struct region *r, struct span prefix, enu
                 &(struct key_search){ prefix, detail });
     if (e == ERR_REGION_LAST_COPY && prefix.len)
         EXPLAIN("the new list needs a region that has the keys: add the new regions first");
-    const struct region_rule *shared = table ? region_get_prefix_rule(table, prefix) : NULL;
+    const struct region_prefix_rule *shared = table ? region_get_prefix_rule(table, prefix) : NULL;
     if (e == ERR_REGION_HOME && shared)
         EXPLAIN("the list must include the home region, %.*s. To leave it out, first run confman "
                 "region home %.*s REGION",
                 SPAN_ARG(region_get_prefix_home(r, shared)), SPAN_ARG(prefix));
-    if (e == ERR_REGION_ABSENT && prefix.len && !regions_removal_reason(r->n->machine.regions) &&
+    if (e == ERR_REGION_ABSENT && prefix.len &&
+        !regions_local_region_removal_reason(r->n->machine.regions) &&
         !(shared && region_group_find(table, shared->group)->regions))
         EXPLAIN("this region is not in the list; run the command in one of the listed regions");
     if (e == ERR_LEVEL && prefix.len)
         EXPLAIN("a shared prefix can be changed once all regions have cluster version 12");
     for (size_t i = 0; e == ERR_REGION_INSIDE && table && i < table->n_rules; i++) {
-        const struct region_rule *rule = &table->rules[i];
+        const struct region_prefix_rule *rule = &table->rules[i];
         if (span_starts(prefix, rule->prefix) || span_starts(rule->prefix, prefix)) {
             EXPLAIN("%.*s has the policy %s%s", SPAN_ARG(rule->prefix),
-                    rule->kind == REGION_HOME ? "home" : region_type_name(rule->type),
+                    rule->kind == REGION_HOME ? "home" : region_merge_policy_name(rule->type),
                     how_to_change(table, rule));
             return;
         }
@@ -65,16 +67,16 @@ void region_explain_share_prefix_error(struct region *r, struct span prefix, enu
 bool region_explain_if_last_replica(struct region *r, struct span name, char *detail)
 {
     const struct region_table *table = region_active_table(r);
-    int at = region_find(table, name);
+    int at = region_find_index_by_name(table, name);
     uint32_t joining = 0;
     for (size_t i = 0; i < table->n_regions; i++) {
         const struct remote *x = remote_region_find(r, table->regions[i].name);
         joining |= (uint32_t)(region_is_reachable(r, x) && x->state == FEED_JOINING) << i;
     }
-    const struct region_rule *rule =
+    const struct region_prefix_rule *rule =
         at < 0 || table->n_regions == 1
             ? NULL
-            : region_find_prefix_without_replica(table, UINT32_C(1) << at, joining);
+            : region_find_prefix_losing_last_replica(table, UINT32_C(1) << at, joining);
     if (!rule)
         return false;
     EXPLAIN("%.*s has the only complete copy of %.*s. Add another region to its list with confman "
@@ -99,10 +101,10 @@ bool region_explain_if_change_needs_force(struct region *r, const struct region_
     const struct region_table *table = region_active_table(r);
     if (!table || !table->upgraded || c->kind != REGION_CHANGE_RULE || c->force || !c->n_names)
         return false;
-    const struct region_rule *rule = region_get_prefix_rule(table, c->prefix);
+    const struct region_prefix_rule *rule = region_get_prefix_rule(table, c->prefix);
     for (size_t i = 0; rule && rule->group > 1 && i < table->n_ended; i++) {
         struct span name = table->ended[i].name;
-        if (table->ended[i].group == rule->group && region_find(table, name) < 0 &&
+        if (table->ended[i].group == rule->group && region_find_index_by_name(table, name) < 0 &&
             !has_left(table, name)) {
             EXPLAIN("the removed region %.*s is still on the list of %.*s. Let it rejoin first, or "
                     "take it off the list with --force",
@@ -119,10 +121,10 @@ bool region_explain_if_change_replaces_region(struct region *r, const struct reg
     const struct region_table *table = region_active_table(r);
     if (!table || !table->upgraded || c->kind != REGION_CHANGE_RULE)
         return false;
-    const struct region_rule *rule = region_get_prefix_rule(table, c->prefix);
+    const struct region_prefix_rule *rule = region_get_prefix_rule(table, c->prefix);
     uint32_t listed = rule ? region_group_find(table, rule->group)->regions : 0, named = 0;
     for (size_t i = 0; i < c->n_names; i++) {
-        int at = region_find(table, c->names[i]);
+        int at = region_find_index_by_name(table, c->names[i]);
         if (at < 0)
             return false;
         named |= UINT32_C(1) << at;
@@ -206,7 +208,7 @@ static enum err check_removal(struct region *r, struct span name, char *detail)
         return e;
     if (region_explain_if_last_replica(r, name, detail))
         return ERR_REGION_LAST_COPY;
-    for (const struct region_rule *x = table->rules; x < table->rules + table->n_rules; x++)
+    for (const struct region_prefix_rule *x = table->rules; x < table->rules + table->n_rules; x++)
         if (x->kind == REGION_HOME && span_equal(region_get_prefix_home(r, x), name))
             return ERR_REGION_HOME;
     return ERR_OK;
@@ -226,7 +228,7 @@ static enum err check_rule(struct region *r, const struct region_change *c, bool
         /* Another region will run the task. These errors only say that our region could not run it,
          * so ignore them. */
         return ERR_OK;
-    region_explain_share_prefix_error(r, c->prefix, e, detail);
+    region_explain_why_prefix_cannot_be_shared(r, c->prefix, e, detail);
     return e;
 }
 
@@ -243,26 +245,26 @@ static enum err check_change(struct region *r, const struct region_change *c, bo
     return ERR_OK;
 }
 
-static enum err check_home(struct region *r, const struct region_task *task, bool here,
+static enum err check_home(struct region *r, const struct region_admin_task *task, bool here,
                            char *detail)
 {
     const struct region_table *table = region_active_table(r);
-    const struct region_rule *rule = region_get_prefix_rule(table, task->prefix);
+    const struct region_prefix_rule *rule = region_get_prefix_rule(table, task->prefix);
     if (!rule || rule->kind != REGION_HOME)
         return ERR_REGION_RULE;
-    if (!region_in_group(table, task->region, rule->group)) {
+    if (!region_is_in_replication_group(table, task->region, rule->group)) {
         EXPLAIN("%.*s is not one of the regions that share %.*s", SPAN_ARG(task->region),
                 SPAN_ARG(rule->prefix));
         return ERR_REGION_ABSENT;
     }
-    struct region_home home = regions_get_home(r->n->machine.regions, rule);
+    struct region_home_status home = regions_get_home_region_status(r->n->machine.regions, rule);
     if (span_equal(home.region, task->region) && !home.handed.len)
         return ERR_REGION_THERE;
     struct region_change move = { .prefix = rule->prefix };
     return here ? check_reachable(r, task->region, &move, detail) : ERR_OK;
 }
 
-static enum err check_task(struct region *r, const struct region_task *task, bool here,
+static enum err check_task(struct region *r, const struct region_admin_task *task, bool here,
                            char *detail)
 {
     if (task->kind == REGION_TASK_CHANGE)
@@ -280,7 +282,7 @@ static enum err check_task(struct region *r, const struct region_task *task, boo
                                                : ERR_REGION_UNKNOWN;
 }
 
-enum err region_admin_task_validate(struct node *n, const struct region_task *task, bool here,
+enum err region_admin_task_validate(struct node *n, const struct region_admin_task *task, bool here,
                                     struct arena *arena, const char **detail)
 {
     struct region *r = n->state.region;

@@ -15,8 +15,9 @@ static void list_homes(const struct region *r, const char *label, bool own, stru
     enum { SHOWN = 3, PREFIX_SHOWN = 40 };
     const struct region_table *table = region_active_table(r);
     size_t count = 0;
-    for (const struct region_rule *x = table->rules; x < table->rules + table->n_rules; x++)
-        if (x->kind == REGION_HOME && region_in_group(table, region_own_name(r), x->group) &&
+    for (const struct region_prefix_rule *x = table->rules; x < table->rules + table->n_rules; x++)
+        if (x->kind == REGION_HOME &&
+            region_is_in_replication_group(table, region_own_name(r), x->group) &&
             span_equal(region_get_prefix_home(r, x), region_own_name(r)) == own && count++ < SHOWN)
             buf_format(out, "%s %.*s", count == 1 ? label : "",
                        x->prefix.len < PREFIX_SHOWN ? (int)x->prefix.len : PREFIX_SHOWN,
@@ -32,8 +33,8 @@ static const struct remote *find_stale_region(const struct region *r, int64_t ms
         const struct remote *x = r->remotes.items[i];
         for (size_t k = 0; k < region_active_table(r)->n_groups; k++) {
             uint32_t group = region_active_table(r)->groups[k].id;
-            if (region_in_group(region_active_table(r), x->name, group) &&
-                region_in_group(region_active_table(r), region_own_name(r), group) &&
+            if (region_is_in_replication_group(region_active_table(r), x->name, group) &&
+                region_is_in_replication_group(region_active_table(r), region_own_name(r), group) &&
                 region_staleness_ms(r->n, x->name, group) > ms)
                 return x;
         }
@@ -41,7 +42,7 @@ static const struct remote *find_stale_region(const struct region *r, int64_t ms
     return NULL;
 }
 
-static void drill_report(struct region *r, struct region_task_run *t)
+static void drill_report(struct region *r, struct region_admin_task_run *t)
 {
     const struct remote *x = find_stale_region(r, region_now_ms(r) - t->step_ms);
     if (x) {
@@ -49,7 +50,7 @@ static void drill_report(struct region *r, struct region_task_run *t)
         return;
     }
     char outcome[64] = "was removed by the other regions meanwhile";
-    if (!regions_removal_reason(r->n->machine.regions))
+    if (!regions_local_region_removal_reason(r->n->machine.regions))
         snprintf(outcome, sizeof(outcome), "caught up in %.1f s",
                  (double)(region_now_ms(r) - t->step_ms) / 1000);
     EXPLAIN(t,
@@ -62,26 +63,26 @@ static void drill_report(struct region *r, struct region_task_run *t)
             (unsigned long long)(region_get_stats(r->n->machine.region).conflicts - t->conflicts),
             SPAN_ARG(t->homes));
     slog(SLOG_INFO, "the drill is over", "report=%s", slog_quote(t->detail));
-    task_end(t, ERR_OK);
+    region_admin_task_finish(t, ERR_OK);
 }
 
-static void drill_wait(struct region *r, struct region_task_run *t)
+static void drill_wait(struct region *r, struct region_admin_task_run *t)
 {
     if (r->term && region_now_ms(r) < r->drill_until_ms)
         return;
     r->drill_until_ms = r->heartbeat_ms = 0;
     t->exposed = count_own_records(r) - t->exposed;
     if (r->term)
-        task_set_step(r, t, drill_report);
+        region_admin_task_set_step(r, t, drill_report);
     else
-        task_end(t, ERR_LEADER_CHANGED);
+        region_admin_task_finish(t, ERR_LEADER_CHANGED);
 }
 
-void task_drill_begin(struct region *r, struct region_task_run *t)
+void task_drill_begin(struct region *r, struct region_admin_task_run *t)
 {
     if (region_now_ms(r) < r->drill_until_ms || find_stale_region(r, REGION_AWAY_MS)) {
         EXPLAIN(t, "a drill begins only while all regions are heard and no other one runs");
-        task_end(t, ERR_REGION_UNREACHABLE);
+        region_admin_task_finish(t, ERR_REGION_UNREACHABLE);
         return;
     }
     buf_reset(&r->scratch);
@@ -94,5 +95,5 @@ void task_drill_begin(struct region *r, struct region_task_run *t)
     r->drill_until_ms = region_now_ms(r) + t->task.drill_ms;
     r->heartbeat_ms = 0;
     slog(SLOG_WARN, "a drill cuts this region off", "ms=%lld", (long long)t->task.drill_ms);
-    task_set_step(r, t, drill_wait);
+    region_admin_task_set_step(r, t, drill_wait);
 }

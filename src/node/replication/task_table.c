@@ -7,10 +7,10 @@ static bool awaits_new_home(const struct region *r)
 {
     const struct region_table *table = region_active_table(r);
     for (size_t i = 0; table && i < table->n_rules; i++) {
-        struct region_place place =
+        struct region_key_placement place =
             region_get_key_placement(r->n->machine.regions, table->rules[i].prefix);
         if (place.may == REGION_MOVING ||
-            (place.may == REGION_ELSEWHERE && region_find(table, place.home) < 0))
+            (place.may == REGION_ELSEWHERE && region_find_index_by_name(table, place.home) < 0))
             return true;
     }
     return region_home_lease_state(r->n) == REGION_LEASE_AWAITED;
@@ -18,20 +18,20 @@ static bool awaits_new_home(const struct region *r)
 
 /* Waits until all regions have the table change, so that the operator's next command sees it in any
  * region. */
-void task_await_adoption(struct region *r, struct region_task_run *t)
+void task_await_adoption(struct region *r, struct region_admin_task_run *t)
 {
     bool removes = t->task.change.kind == REGION_CHANGE_REMOVE;
     bool settled = r->state != FEED_JOINING && !(removes && awaits_new_home(r));
     for (size_t i = 0; region_active_table(r) && i < region_active_table(r)->n_regions; i++) {
         const struct remote *x = remote_region_find(r, region_active_table(r)->regions[i].name);
         if (region_is_reachable(r, x) &&
-            (x->epoch < task_table_epoch(r) || x->state == FEED_JOINING)) {
+            (x->epoch < region_get_current_table_epoch(r) || x->state == FEED_JOINING)) {
             EXPLAIN(t, "%s is still catching up", x->channel.name);
             settled = false;
         }
     }
     if (settled || region_now_ms(r) - t->step_ms > ADOPTION_WAIT_MS)
-        task_end(t, ERR_OK);
+        region_admin_task_finish(t, ERR_OK);
 }
 
 static enum err propose_change(struct region *r, const struct region_change *c, struct waiter *t)
@@ -39,7 +39,7 @@ static enum err propose_change(struct region *r, const struct region_change *c, 
     buf_reset(&r->scratch);
     region_change_encode(c, &r->scratch);
     struct region_command command = { .kind = REGION_DO_CHANGE, .bytes = buf_all(&r->scratch) };
-    return region_propose_with_cluster_id(
+    return region_propose_command_with_cluster_id(
         r, command, region_active_table(r) ? region_federation_id(r) : c->id, t);
 }
 
@@ -62,7 +62,7 @@ void region_propose_version_upgrade(struct region *r)
     const struct regions *regions = r->n->machine.regions;
     const struct region_table *next = regions_proposed_table(regions);
     if (regions_are_all_upgraded(regions) || r->n->machine.level < MACHINE_LEVEL_REGIONS ||
-        !regions_is_first_in_group(regions, 1))
+        !regions_local_region_is_first_in_group(regions, 1))
         return;
     bool ready = others_can_upgrade(r, region_active_table(r));
     if (ready && !next)
@@ -86,16 +86,16 @@ static bool has_regions(const struct region_table *table, uint32_t group,
 {
     uint32_t named = 0;
     for (size_t i = 0; i < c->n_names; i++)
-        if (region_find(table, c->names[i]) >= 0)
-            named |= UINT32_C(1) << region_find(table, c->names[i]);
+        if (region_find_index_by_name(table, c->names[i]) >= 0)
+            named |= UINT32_C(1) << region_find_index_by_name(table, c->names[i]);
     return c->n_names ? region_group_find(table, group)->regions == named : !c->force || group == 1;
 }
 
 static bool in_force(const struct region *r, const struct region_change *c)
 {
     const struct region_table *table = region_active_table(r);
-    const struct region_rule *rule = region_get_prefix_rule(table, c->prefix);
-    int place = region_find(table, c->name);
+    const struct region_prefix_rule *rule = region_get_prefix_rule(table, c->prefix);
+    int place = region_find_index_by_name(table, c->name);
     switch (c->kind) {
     case REGION_CHANGE_ADD:
     case REGION_CHANGE_URLS:
@@ -110,35 +110,35 @@ static bool in_force(const struct region *r, const struct region_change *c)
     case REGION_CHANGE_ACCEPT:
         return table->accepted_ms >= (int64_t)c->id;
     case REGION_CHANGE_REJOIN:
-        return !regions_removal_reason(r->n->machine.regions);
+        return !regions_local_region_removal_reason(r->n->machine.regions);
     default:
         return true;
     }
 }
 
-static void change_withdrawn(struct region *r, struct region_task_run *t)
+static void change_withdrawn(struct region *r, struct region_admin_task_run *t)
 {
     (void)r;
-    task_end(t, ERR_REGION_FOREIGN);
+    region_admin_task_finish(t, ERR_REGION_FOREIGN);
 }
 
-static void change_too_old(struct region *r, struct region_task_run *t)
+static void change_too_old(struct region *r, struct region_admin_task_run *t)
 {
     (void)r;
     EXPLAIN(t,
             "%.*s was not added: these regions need cluster version %d. Upgrade all its members, "
             "then add it again",
             SPAN_ARG(t->task.change.name), MACHINE_LEVEL_REGIONS);
-    task_end(t, ERR_LEVEL);
+    region_admin_task_finish(t, ERR_LEVEL);
 }
 
 /* Reports which region has yet to confirm the table change. Withdraws the change if it adds a
  * region that can never confirm, because that region belongs to another federation, has a different
  * name, or runs too old a release. */
-void task_explain_awaited_region(struct region *r, struct region_task_run *t)
+void region_admin_task_report_blocking_region(struct region *r, struct region_admin_task_run *t)
 {
     const struct region_table *next = regions_proposed_table(r->n->machine.regions);
-    uint32_t awaited = regions_pending_ack_mask(r->n->machine.regions);
+    uint32_t awaited = regions_get_mask_of_missing_table_acks(r->n->machine.regions);
     for (size_t i = 0; next && i < next->n_regions; i++) {
         const struct remote *x =
             awaited >> i & 1 ? remote_region_find(r, next->regions[i].name) : NULL;
@@ -151,15 +151,16 @@ void task_explain_awaited_region(struct region *r, struct region_task_run *t)
              x->refusal == FEED_REFUSED_VERSION)) {
             struct region_change withdraw = { .kind = REGION_CHANGE_WITHDRAW };
             t->proposed = propose_change(r, &withdraw, &t->proposer.waiter);
-            task_set_step(r, t,
-                          x->refusal == FEED_REFUSED_VERSION ? change_too_old : change_withdrawn);
+            region_admin_task_set_step(
+                r, t, x->refusal == FEED_REFUSED_VERSION ? change_too_old : change_withdrawn);
         }
     }
 }
 
 /* Returns an unreachable region that has to confirm the task's change, or NULL. */
 static const struct remote *find_absent_confirmer(const struct region *r,
-                                                  const struct region_task_run *t, uint32_t awaited,
+                                                  const struct region_admin_task_run *t,
+                                                  uint32_t awaited,
                                                   const struct region_table *table)
 {
     for (size_t i = 0; table && i < table->n_regions; i++) {
@@ -174,11 +175,11 @@ static const struct remote *find_absent_confirmer(const struct region *r,
 }
 
 /* Ends the task early if its proposed change is waiting for an unreachable region. */
-static void report_stuck_proposal(struct region *r, struct region_task_run *t)
+static void report_stuck_proposal(struct region *r, struct region_admin_task_run *t)
 {
     const struct regions *regions = r->n->machine.regions;
-    const struct remote *x = find_absent_confirmer(r, t, regions_pending_ack_mask(regions),
-                                                   regions_proposed_table(regions));
+    const struct remote *x = find_absent_confirmer(
+        r, t, regions_get_mask_of_missing_table_acks(regions), regions_proposed_table(regions));
     if (!x || region_now_ms(r) - t->step_ms < RETRY_MS)
         return;
     EXPLAIN(t, "the change waits for %s, which is away. It completes when %s is back%s",
@@ -186,7 +187,7 @@ static void report_stuck_proposal(struct region *r, struct region_task_run *t)
             t->task.change.kind == REGION_CHANGE_WITHDRAW
                 ? ""
                 : ". To take it back, run: confman region withdraw");
-    task_end(t, ERR_REGION_WAITING);
+    region_admin_task_finish(t, ERR_REGION_WAITING);
 }
 
 static bool is_target(const struct region *r, const struct region_change *c)
@@ -196,62 +197,63 @@ static bool is_target(const struct region *r, const struct region_change *c)
 
 /* After a change of a prefix's replication rule, waits until the regions that share the prefix have
  * exchanged all writes made under the old rule. */
-static void change_switch(struct region *r, struct region_task_run *t)
+static void change_switch(struct region *r, struct region_admin_task_run *t)
 {
     const struct remote *x = find_absent_confirmer(r, t, UINT32_MAX, region_active_table(r));
     if (is_target(r, &t->task.change)) {
         EXPLAIN(t, "the prefix cannot be written until all its regions have the same keys%s%s",
                 x ? ", and the change waits for " : "", x ? x->channel.name : "");
         if (x && region_now_ms(r) - t->step_ms > RETRY_MS)
-            task_end(t, ERR_REGION_WAITING);
+            region_admin_task_finish(t, ERR_REGION_WAITING);
     } else if (in_force(r, &t->task.change)) {
-        task_set_step(r, t, task_await_adoption);
+        region_admin_task_set_step(r, t, task_await_adoption);
     } else {
         EXPLAIN(t, "the change was withdrawn");
-        task_end(t, ERR_REGION_NOTHING);
+        region_admin_task_finish(t, ERR_REGION_NOTHING);
     }
 }
 
 /* Handles the refusal of a change by a region that lacks a part of a prefix. A small prefix is
  * copied within moments, so the change is first tried again. */
-static void await_copy(struct region *r, struct region_task_run *t, struct span region)
+static void await_copy(struct region *r, struct region_admin_task_run *t, struct span region)
 {
     EXPLAIN(t, "nothing was changed: %.*s has not finished copying a prefix; try again",
             SPAN_ARG(region));
     t->not_before_ms = region_now_ms(r) + 2 * TICK_MS;
     if (region_now_ms(r) - t->begun_ms < RETRY_MS)
-        task_set_step(r, t, task_change_begin);
+        region_admin_task_set_step(r, t, task_change_begin);
     else
-        task_end(t, ERR_REGION_JOINING);
+        region_admin_task_finish(t, ERR_REGION_JOINING);
 }
 
-static void change_confirm(struct region *r, struct region_task_run *t)
+static void change_confirm(struct region *r, struct region_admin_task_run *t)
 {
     const struct regions *table = r->n->machine.regions;
     struct span by = SPAN_NONE;
     enum err refused = regions_last_proposal_rejection(table, &by);
     if (is_target(r, &t->task.change)) {
-        task_set_step(r, t, change_switch);
-    } else if (task_table_epoch(r) > t->epoch && in_force(r, &t->task.change)) {
-        task_set_step(r, t, task_await_adoption);
+        region_admin_task_set_step(r, t, change_switch);
+    } else if (region_get_current_table_epoch(r) > t->epoch && in_force(r, &t->task.change)) {
+        region_admin_task_set_step(r, t, task_await_adoption);
     } else if (regions_proposed_table(table) || t->task.change.kind == REGION_CHANGE_REJOIN) {
-        task_explain_awaited_region(r, t);
+        region_admin_task_report_blocking_region(r, t);
         if (t->step == change_confirm)
             report_stuck_proposal(r, t);
     } else if (refused == ERR_REGION_JOINING) {
         await_copy(r, t, by);
     } else if (refused != ERR_OK) {
         EXPLAIN(t, "%.*s has refused: %s", SPAN_ARG(by), err_native_text(refused));
-        task_end(t, refused);
-    } else if (task_table_epoch(r) > t->epoch) { /* another region's change came first */
-        task_set_step(r, t, task_change_begin);
+        region_admin_task_finish(t, refused);
+    } else if (region_get_current_table_epoch(r) >
+               t->epoch) { /* another region's change came first */
+        region_admin_task_set_step(r, t, task_change_begin);
     } else {
         EXPLAIN(t, "the change was withdrawn");
-        task_end(t, ERR_REGION_NOTHING);
+        region_admin_task_finish(t, ERR_REGION_NOTHING);
     }
 }
 
-bool task_runs_at_home(const struct region *r)
+bool region_is_home_of_any_prefix(const struct region *r)
 {
     const struct region_table *table = region_active_table(r);
     for (size_t i = 0; i < table->n_rules; i++)
@@ -263,55 +265,57 @@ bool task_runs_at_home(const struct region *r)
 
 /* Tells the operator if the region was already removed. A removal can complete after the command
  * has timed out, so operators may repeat it. */
-static void explain_repeated_removal(struct region *r, struct region_task_run *t)
+static void explain_repeated_removal(struct region *r, struct region_admin_task_run *t)
 {
     const struct region_table *table = region_active_table(r);
-    for (const struct region_ended *e = table->ended; e < table->ended + table->n_ended; e++)
+    for (const struct region_retired_writer *e = table->ended; e < table->ended + table->n_ended;
+         e++)
         if (span_equal(e->name, t->task.change.name))
             EXPLAIN(t, "%.*s was removed earlier. Nothing was changed, because this is so already",
                     SPAN_ARG(e->name));
 }
 
-void task_change_logged(struct region *r, struct region_task_run *t)
+void task_change_logged(struct region *r, struct region_admin_task_run *t)
 {
     enum err e = t->proposed;
     bool early = region_now_ms(r) - t->begun_ms < RETRY_MS;
     t->proposed = ERR_OK;
     if (e == ERR_OK && (t->task.change.kind != REGION_CHANGE_WITHDRAW ||
-                        regions_pending_ack_mask(r->n->machine.regions))) {
-        task_set_step(r, t, change_confirm);
+                        regions_get_mask_of_missing_table_acks(r->n->machine.regions))) {
+        region_admin_task_set_step(r, t, change_confirm);
     } else if (e == ERR_REGION_JOINING) {
         await_copy(r, t, region_own_name(r));
-    } else if (e == ERR_REGION_SELF && task_runs_at_home(r) && !t->task.change.force) {
-        task_end(t, ERR_REGION_HOME);
-    } else if (e == ERR_REGION_SELF && !regions_is_drained(r->n->machine.regions)) {
-        task_propose(r, t, REGION_DO_DRAIN, true, task_change_begin);
+    } else if (e == ERR_REGION_SELF && region_is_home_of_any_prefix(r) && !t->task.change.force) {
+        region_admin_task_finish(t, ERR_REGION_HOME);
+    } else if (e == ERR_REGION_SELF && !regions_local_region_is_drained(r->n->machine.regions)) {
+        region_admin_task_propose_command(r, t, REGION_DO_DRAIN, true, task_change_begin);
     } else if (e == ERR_REGION_SELF || (early && (e == ERR_REGION_PENDING || e == ERR_LEVEL))) {
         EXPLAIN(t, "%s; run the command again", err_native_text(e));
         t->not_before_ms = region_now_ms(r) + 2 * TICK_MS;
-        task_set_step(r, t, task_change_begin);
+        region_admin_task_set_step(r, t, task_change_begin);
     } else {
         if (e == ERR_REGION_UNKNOWN && t->task.change.kind == REGION_CHANGE_REMOVE)
             explain_repeated_removal(r, t);
         if (e == ERR_REGION_PENDING && t->task.change.kind == REGION_CHANGE_WITHDRAW)
             EXPLAIN(t, "another region has proposed this change; run the command there");
-        region_explain_share_prefix_error(r, t->task.change.prefix, e, t->detail);
-        task_end(t, e);
+        region_explain_why_prefix_cannot_be_shared(r, t->task.change.prefix, e, t->detail);
+        region_admin_task_finish(t, e);
     }
 }
 
-bool task_refuse_last_copy(struct region *r, struct region_task_run *t, struct span name)
+bool region_admin_task_fail_if_last_replica(struct region *r, struct region_admin_task_run *t,
+                                            struct span name)
 {
     bool refused = !t->task.force && region_explain_if_last_replica(r, name, t->detail);
     if (refused)
-        task_end(t, ERR_REGION_LAST_COPY);
+        region_admin_task_finish(t, ERR_REGION_LAST_COPY);
     return refused;
 }
 
 /* Adds to a forced removal the regions that the pending region table change would remove. For
  * example, regions A and B are both lost. The removal of A stays pending, because B cannot confirm
  * it. A later removal of B replaces that pending change, so it must remove both. */
-static void keep_pending_removals(struct region *r, struct region_task_run *t)
+static void keep_pending_removals(struct region *r, struct region_admin_task_run *t)
 {
     const struct region_table *table = region_active_table(r),
                               *next = regions_proposed_table(r->n->machine.regions);
@@ -319,10 +323,11 @@ static void keep_pending_removals(struct region *r, struct region_task_run *t)
     struct span *names = ARENA_ARRAY(&t->arena, struct span, REGIONS_MAX);
     c->names = names;
     c->n_names = 0;
-    if (!regions_pending_ack_mask(r->n->machine.regions) || span_equal(c->name, region_own_name(r)))
+    if (!regions_get_mask_of_missing_table_acks(r->n->machine.regions) ||
+        span_equal(c->name, region_own_name(r)))
         return;
     for (const struct region_info *x = table->regions; x < table->regions + table->n_regions; x++)
-        if (region_find(next, x->name) < 0 && !span_equal(x->name, c->name) &&
+        if (region_find_index_by_name(next, x->name) < 0 && !span_equal(x->name, c->name) &&
             !span_equal(x->name, region_own_name(r)))
             names[c->n_names++] = arena_copy(&t->arena, x->name);
 }
@@ -338,44 +343,44 @@ static bool affects_other_regions(const struct region *r, const struct region_ch
 }
 
 /* Ends the task if this region may not make the change. */
-static bool refuse_change(struct region *r, struct region_task_run *t)
+static bool refuse_change(struct region *r, struct region_admin_task_run *t)
 {
     const struct region_change *c = &t->task.change;
     const struct region_table *table = region_active_table(r);
     bool removes = c->kind == REGION_CHANGE_REMOVE;
     if (table && affects_other_regions(r, c) && region_auth_is_off_but_on_in_peers(r->sync, 1)) {
-        task_end(t, ERR_REGION_AUTH_OFF);
+        region_admin_task_finish(t, ERR_REGION_AUTH_OFF);
     } else if (c->kind == REGION_CHANGE_UNSHARE && !table->upgraded) {
-        region_explain_share_prefix_error(r, t->task.change.prefix, ERR_LEVEL, t->detail);
-        task_end(t, ERR_LEVEL);
+        region_explain_why_prefix_cannot_be_shared(r, t->task.change.prefix, ERR_LEVEL, t->detail);
+        region_admin_task_finish(t, ERR_LEVEL);
     } else if (region_explain_if_change_needs_force(r, c, t->detail)) {
-        task_end(t, ERR_REGION_INSIDE);
+        region_admin_task_finish(t, ERR_REGION_INSIDE);
     } else if (region_explain_if_change_replaces_region(r, c, t->detail)) {
-        task_end(t, ERR_REGION_LAST_COPY);
+        region_admin_task_finish(t, ERR_REGION_LAST_COPY);
     }
-    return !t->step || (removes && task_refuse_last_copy(r, t, c->name));
+    return !t->step || (removes && region_admin_task_fail_if_last_replica(r, t, c->name));
 }
 
 /* True if the change cannot be proposed, because a region that has to confirm it is unreachable.
  * The task ends unless that region responds within RETRY_MS. */
-static bool awaits_absent_region(struct region *r, struct region_task_run *t)
+static bool awaits_absent_region(struct region *r, struct region_admin_task_run *t)
 {
     const struct region_change *c = &t->task.change;
     const struct remote *x = find_absent_confirmer(r, t, UINT32_MAX, region_active_table(r));
     int64_t waited_ms = region_now_ms(r) - t->begun_ms;
     if (!x || (c->force && c->kind == REGION_CHANGE_REMOVE) || c->kind == REGION_CHANGE_WITHDRAW ||
         c->kind == REGION_CHANGE_REJOIN || c->kind == REGION_CHANGE_URLS ||
-        regions_removal_reason(r->n->machine.regions))
+        regions_local_region_removal_reason(r->n->machine.regions))
         return false;
     region_explain_unreachable(r, "nothing was changed: every region must confirm this, and ",
                                x->name, t->detail);
     if (waited_ms >= RETRY_MS || waited_ms >= t->task.timeout_ms)
-        task_end(t, ERR_REGION_UNREACHABLE);
+        region_admin_task_finish(t, ERR_REGION_UNREACHABLE);
     return true;
 }
 
 /* Describes for the operator what a cluster loses and gains by being added as a region. */
-static void describe_add(struct region *r, struct region_task_run *t,
+static void describe_add(struct region *r, struct region_admin_task_run *t,
                          const struct region_table *next)
 {
     struct span name = t->task.change.name;
@@ -387,16 +392,17 @@ static void describe_add(struct region *r, struct region_task_run *t,
                "the users and roles of these regions, and a copy of",
                SPAN_ARG(name));
     for (size_t i = 0; i < next->n_rules; i++)
-        if (region_in_group(next, name, next->rules[i].group))
+        if (region_is_in_replication_group(next, name, next->rules[i].group))
             buf_format(&r->scratch, " %.*s", SPAN_ARG(next->rules[i].prefix));
     t->result.notice = arena_copy(&t->arena, buf_all(&r->scratch));
 }
 
 /* Describes the effect of adding the region. In a dry run, also ends the task and returns true. */
-static bool preview_add(struct region *r, struct region_task_run *t)
+static bool preview_add(struct region *r, struct region_admin_task_run *t)
 {
     struct region_table next;
-    enum err e = regions_dry_run_add(r->n->machine.regions, &t->task.change, &t->arena, &next);
+    enum err e =
+        regions_dry_run_add_region(r->n->machine.regions, &t->task.change, &t->arena, &next);
     if (e == ERR_OK)
         describe_add(r, t, &next);
     if (!t->task.dry_run)
@@ -405,11 +411,11 @@ static bool preview_add(struct region *r, struct region_task_run *t)
         EXPLAIN(t, "Nothing was changed, and the cluster was not contacted. It will refuse to join "
                    "if it has keys below shared prefixes, users other than root or another seal "
                    "key, or if only it has authentication off");
-    task_end(t, e);
+    region_admin_task_finish(t, e);
     return true;
 }
 
-void task_change_begin(struct region *r, struct region_task_run *t)
+void task_change_begin(struct region *r, struct region_admin_task_run *t)
 {
     struct region_change *c = &t->task.change;
     if (refuse_change(r, t) || awaits_absent_region(r, t) ||
@@ -418,19 +424,19 @@ void task_change_begin(struct region *r, struct region_task_run *t)
     if (t->task.dry_run) {
         EXPLAIN(t, "Nothing was changed. This would only set the name or the addresses of %.*s",
                 SPAN_ARG(c->name));
-        task_end(t, region_name_is_valid(c->name) ? ERR_OK : ERR_REGION_NAME);
+        region_admin_task_finish(t, region_name_is_valid(c->name) ? ERR_OK : ERR_REGION_NAME);
         return;
     }
     if (c->kind == REGION_CHANGE_REMOVE && c->force)
         keep_pending_removals(r, t);
-    t->epoch = task_table_epoch(r);
+    t->epoch = region_get_current_table_epoch(r);
     t->task.change.upgraded =
         t->task.change.kind == REGION_CHANGE_FOUND && r->n->machine.level >= MACHINE_LEVEL_REGIONS;
     t->proposed = propose_change(r, &t->task.change, &t->proposer.waiter);
-    task_set_step(r, t, task_change_logged);
+    region_admin_task_set_step(r, t, task_change_logged);
 }
 
-static void fill_own_urls(struct region *r, struct region_task_run *t)
+static void fill_own_urls(struct region *r, struct region_admin_task_run *t)
 {
     const struct cluster *cluster = replica_cluster(r->n);
     struct span *urls = ARENA_ARRAY(&t->arena, struct span, REGION_URLS_MAX);
@@ -445,12 +451,12 @@ static void fill_own_urls(struct region *r, struct region_task_run *t)
     t->task.change.n_urls = count;
 }
 
-void task_change_check(struct region *r, struct region_task_run *t)
+void task_change_check(struct region *r, struct region_admin_task_run *t)
 {
     struct region_change *c = &t->task.change;
     struct tcp_address a;
     if (c->kind == REGION_CHANGE_FOUND && !region_conn_has_listener(r->n)) {
-        task_end(t, ERR_REGION_NO_ADDRESS);
+        region_admin_task_finish(t, ERR_REGION_NO_ADDRESS);
         return;
     }
     if (c->kind == REGION_CHANGE_FOUND)
@@ -458,11 +464,11 @@ void task_change_check(struct region *r, struct region_task_run *t)
     if (!c->n_urls && (c->kind == REGION_CHANGE_FOUND ||
                        (c->kind == REGION_CHANGE_URLS && span_equal(c->name, region_own_name(r)))))
         fill_own_urls(r, t);
-    task_set_step(r, t, task_change_begin);
+    region_admin_task_set_step(r, t, task_change_begin);
     for (size_t i = 0; i < c->n_urls; i++)
         if (tcp_parse(arena_text(&t->arena, c->urls[i]), &a, NULL) != ERR_OK || !a.host[0] ||
             strcmp(a.host, "0.0.0.0") == 0 || strcmp(a.host, "::") == 0) {
             EXPLAIN(t, "other regions cannot call \"%.*s\": give host:port", SPAN_ARG(c->urls[i]));
-            task_end(t, ERR_REGION_URLS);
+            region_admin_task_finish(t, ERR_REGION_URLS);
         }
 }

@@ -84,7 +84,7 @@ static int64_t majority_complete_ms(const struct region *r, uint32_t group)
     return newest_first[t->n_regions / 2];
 }
 
-static void follow_replication(struct region *r, struct region_place place)
+static void follow_replication(struct region *r, struct region_key_placement place)
 {
     struct trust *t = &r->trust;
     int64_t majority_ms = majority_complete_ms(r, place.group);
@@ -103,7 +103,7 @@ static void follow_replication(struct region *r, struct region_place place)
  * disk rollback, until the region has a new writer id. */
 static bool may_lack_own_writes(const struct region *r)
 {
-    enum region_end why = regions_writer_id_change_reason(r->n->machine.regions);
+    enum writer_retirement_reason why = regions_writer_id_change_reason(r->n->machine.regions);
     return standby_mode_is_on(r) || (why && why != REGION_END_RESTAMPED);
 }
 
@@ -111,9 +111,11 @@ static bool may_lack_own_writes(const struct region *r)
  * region, has all its data, and cannot be replaced by an automatic failover. */
 static bool is_authoritative(const struct region *r)
 {
-    struct region_place place = region_get_key_placement(r->n->machine.regions, REGION_OWN_RULE);
+    struct region_key_placement place =
+        region_get_key_placement(r->n->machine.regions, REGION_OWN_RULE);
     return span_equal(place.home, region_own_name(r)) && !home_lease_is_required(r) &&
-           !may_lack_own_writes(r) && !regions_is_joining(r->n->machine.regions, place.group);
+           !may_lack_own_writes(r) &&
+           !regions_local_region_is_joining_group(r->n->machine.regions, place.group);
 }
 
 static void trust_update(struct region *r)
@@ -121,12 +123,12 @@ static void trust_update(struct region *r)
     const struct machine *m = &r->n->machine;
     if (transfer_is_loading_snapshot(r->n) || !region_active_table(r))
         return;
-    struct region_place place = region_get_key_placement(m->regions, REGION_OWN_RULE);
+    struct region_key_placement place = region_get_key_placement(m->regions, REGION_OWN_RULE);
     follow_stored(r);
     /* Ignore replication progress while this member lags, or this region may have lost its own
      * writes. Progress then does not show that the users and roles are current. */
     if (place.home.len && region_local_staleness_ms(r->n) <= REGION_AWAY_MS &&
-        !may_lack_own_writes(r) && !regions_is_joining(m->regions, place.group))
+        !may_lack_own_writes(r) && !regions_local_region_is_joining_group(m->regions, place.group))
         follow_replication(r, place);
 }
 
@@ -140,7 +142,7 @@ static int64_t users_age_ms(const struct region *r)
     return r->trust.known ? loop_lasting_ms() - r->trust.current_ms : uptime_ms(r);
 }
 
-bool trust_has_expired(struct region *r)
+bool replicated_auth_has_expired(struct region *r)
 {
     int64_t limit_ms = r->n->params.region_trust * 1000;
     if (!r->trust.known || users_age_ms(r) > limit_ms)
@@ -151,7 +153,8 @@ bool trust_has_expired(struct region *r)
 bool region_auth_is_stale(const struct node *n)
 {
     return n->params.region_trust_strict &&
-           (regions_removal_reason(n->machine.regions) || trust_has_expired(n->state.region));
+           (regions_local_region_removal_reason(n->machine.regions) ||
+            replicated_auth_has_expired(n->state.region));
 }
 
 static bool must_store(const struct region *r, int64_t wall_ms)
@@ -164,7 +167,7 @@ static bool must_store(const struct region *r, int64_t wall_ms)
            llabs(loop_wall_ms(r->n->loop) - s.wall_ms) > interval_ms;
 }
 
-void trust_store(struct region *r)
+void replicated_auth_persist_sync_time(struct region *r)
 {
     struct node *n = r->n;
     struct txn t = { .arena = &n->turn };
@@ -180,7 +183,7 @@ void trust_store(struct region *r)
     (void)!replica_propose_txn(n, &t);
 }
 
-void trust_tick(struct region *r)
+void replicated_auth_expiry_tick(struct region *r)
 {
     trust_update(r);
     bool refused = r->trust.refuses;

@@ -10,19 +10,21 @@ enum { CONFLICTS_STEP = 4000, CONFLICTS_STEPS = 16, SCRUB_STEP = 500, HOUR_MS = 
 
 /* ---- homes ---- */
 
-struct span region_get_prefix_home(const struct region *r, const struct region_rule *rule)
+struct span region_get_prefix_home(const struct region *r, const struct region_prefix_rule *rule)
 {
-    struct region_home home = regions_get_home(r->n->machine.regions, rule);
+    struct region_home_status home = regions_get_home_region_status(r->n->machine.regions, rule);
     return home.handed.len ? home.handed : home.region;
 }
 
-enum err region_propose_home_move(struct region *r, const struct region_move *m, struct waiter *t)
+enum err region_propose_home_move(struct region *r, const struct region_home_move *m,
+                                  struct waiter *t)
 {
     if (clock_skew_blocks_writes(r))
         return ERR_REGION_CLOCK_SKEW;
-    struct region_place place = region_get_key_placement(r->n->machine.regions, m->prefix);
+    struct region_key_placement place = region_get_key_placement(r->n->machine.regions, m->prefix);
     /* A removed home may have had authentication on, so all regions count then. */
-    bool removed = place.home.len && region_find(region_active_table(r), place.home) < 0;
+    bool removed =
+        place.home.len && region_find_index_by_name(region_active_table(r), place.home) < 0;
     uint32_t group = removed ? 1 : place.group;
     if (m->kind == REGION_MOVE_FORCE && group && region_auth_is_off_but_on_in_peers(r->sync, group))
         return ERR_REGION_AUTH_OFF;
@@ -32,7 +34,7 @@ enum err region_propose_home_move(struct region *r, const struct region_move *m,
     return region_propose_command(r, &c, t);
 }
 
-bool region_peer_lacks_auth(const struct region *r, struct span name)
+bool region_auth_is_on_but_off_in_peer(const struct region *r, struct span name)
 {
     return auth_enabled(r->n->machine.auth) && !region_sync_get_peer_status(r->sync, name).auth;
 }
@@ -59,32 +61,32 @@ static bool majority_lost_contact(const struct region *r, const struct region_ta
 static bool is_successor(const struct region *r, uint32_t group, uint64_t old, bool removed)
 {
     const struct region_table *t = region_active_table(r);
-    int self = region_find(t, region_own_name(r));
+    int self = region_find_index_by_name(t, region_own_name(r));
     for (size_t i = 0; i < t->n_regions; i++) {
         const struct remote *x = remote_region_find(r, t->regions[i].name);
-        if (!x || !region_in_group(t, x->name, group) ||
+        if (!x || !region_is_in_replication_group(t, x->name, group) ||
             region_now_ms(r) - x->heard_ms > REGION_AWAY_MS)
             continue;
         bool eligible = x->state == FEED_UP && (removed || x->takes_homes) &&
-                        !region_peer_lacks_auth(r, x->name);
+                        !region_auth_is_on_but_off_in_peer(r, x->name);
         if (((int)i < self && eligible) ||
             region_staleness_ms(r->n, x->name, group) > REGION_AWAY_MS ||
             remote_region_last_applied_record(x, group, old) > region_last_applied(r, group, old))
             return false;
     }
-    return region_in_group(t, region_own_name(r), group);
+    return region_is_in_replication_group(t, region_own_name(r), group);
 }
 
 static void take_over_lost_homes(struct region *r, const struct region_table *t)
 {
     for (size_t i = 0; i < t->n_rules; i++) {
-        const struct region_rule *rule = &t->rules[i];
+        const struct region_prefix_rule *rule = &t->rules[i];
         struct span home = region_get_prefix_home(r, rule);
-        int place = region_find(t, home);
+        int place = region_find_index_by_name(t, home);
         if (rule->kind != REGION_HOME || (place >= 0 && !majority_lost_contact(r, t, place)) ||
             !is_successor(r, rule->group, place < 0 ? 0 : t->regions[place].origin, place < 0))
             continue;
-        struct region_move m = { .kind = REGION_MOVE_FORCE, .prefix = rule->prefix };
+        struct region_home_move m = { .kind = REGION_MOVE_FORCE, .prefix = rule->prefix };
         if (region_propose_home_move(r, &m, NULL) == ERR_OK)
             slog(SLOG_WARN, "this region takes over a home that is lost", "prefix=%s from=%.*s",
                  slog_quote(arena_text(&r->n->turn, rule->prefix)), SPAN_ARG(home));
@@ -135,7 +137,8 @@ static struct span resolved_key(struct node *n, struct span conflict)
 
 static bool may_write_resolved(struct node *n)
 {
-    struct region_place place = region_get_key_placement(n->machine.regions, resolved_prefix(n));
+    struct region_key_placement place =
+        region_get_key_placement(n->machine.regions, resolved_prefix(n));
     return n->machine.level >= MACHINE_LEVEL_CONFLICTS && place.group &&
            place.may == REGION_WRITABLE;
 }
@@ -149,8 +152,8 @@ static bool replicates_with_marker(struct node *n, struct span key, struct span 
     uint32_t group = region_get_key_placement(n->machine.regions, key).group;
     if (!group || group != region_get_key_placement(n->machine.regions, marker).group)
         return false;
-    uint64_t marked = region_get_key_entry(n->machine.region, marker).hlc;
-    for (const struct region_rule *x = t->rules; x < t->rules + t->n_rules; x++)
+    uint64_t marked = region_get_key_replication_metadata(n->machine.region, marker).hlc;
+    for (const struct region_prefix_rule *x = t->rules; x < t->rules + t->n_rules; x++)
         if (span_starts(key, x->prefix) && x->since >= marked)
             return false;
     return true;
@@ -167,7 +170,8 @@ static bool has_resolution(struct node *n, const struct region_conflict *c, stru
     if (c->space == REGION_USER || c->space == REGION_ROLE ||
         replicates_with_marker(n, c->key, marker))
         return true;
-    if (span_u64(&result, &hlc) && hlc == region_get_key_entry(n->machine.region, c->key).hlc)
+    if (span_u64(&result, &hlc) &&
+        hlc == region_get_key_replication_metadata(n->machine.region, c->key).hlc)
         return true;
     const struct kv_version *now = kv_get(n->machine.kv, c->key, 0);
     return now && !c->lost.deleted && now->type == c->type && span_equal(kv_value(now), c->value);
@@ -191,7 +195,7 @@ void region_replicate_conflict_resolution(struct node *n, struct span name,
     buf_open(&value, &n->alloc);
     buf_u64(&value, c->won.hlc);
     if (is_key && has_result)
-        buf_u64(&value, region_get_key_entry(n->machine.region, c->key).hlc);
+        buf_u64(&value, region_get_key_replication_metadata(n->machine.region, c->key).hlc);
     txn_put(&t, resolved_key(n, name), &value);
     /* Ignore errors. Without the marker, the conflict merely reappears if a backup is restored. */
     (void)!replica_propose_txn(n, &t);
@@ -228,8 +232,8 @@ static void scrub_conflict(struct node *n, const struct kv_version *v)
         return;
     struct span value =
         region_conflict_value_to_restore(n->machine.region, &c, kv_create_revision(v), &n->turn);
-    bool marks = !c.after_removal &&
-                 region_conflict_is_after_removal(n->machine.region, &c, kv_create_revision(v));
+    bool marks = !c.after_removal && region_conflict_postdates_secret_removal(
+                                         n->machine.region, &c, kv_create_revision(v));
     if (value.len == c.value.len && !marks)
         return;
     buf_open(&b, &n->alloc);
@@ -259,7 +263,7 @@ static bool resolve_denylist_conflict(struct node *n, const struct kv_version *v
     txn_require_unchanged(&t, n->machine.kv, c.key);
     /* Pass 0 as the current time, so that the revocation is restored even if it seems to have
      * expired. Our clock may be ahead. */
-    if (region_denylist_value_is_needed(c.value, now ? kv_value(now) : SPAN_NONE, 0))
+    if (region_lost_denylist_value_revokes_more(c.value, now ? kv_value(now) : SPAN_NONE, 0))
         t.ops[t.n_ops++] =
             (struct kv_op){ .type = KV_OP_PUT, .put = { .key = c.key, .value = c.value } };
     txn_delete(&t, kv_key(v), SPAN_NONE);
@@ -292,7 +296,7 @@ static void store_backup_note(struct region *r)
     struct buf value;
     buf_open(&value, &r->n->alloc);
     if (node_is_copy(r->n) || !replica_leader_id(r->n) ||
-        !region_sync_encode_restore_marker(r->sync, &value))
+        !region_sync_encode_backup_restore_marker(r->sync, &value))
         return;
     txn_put(&t, SPAN(REGION_BACKUP_KEY), &value);
     /* Ignore errors: the proposal is repeated every second until it is applied. */
@@ -304,13 +308,13 @@ static void leader_upkeep(struct region *r, const struct region_table *t)
     uint64_t proof = secrets_seal_key_fingerprint(r->n, t->federation);
     struct region_command clock = { .kind = REGION_DO_CLOCK };
     if (proof != r->proof &&
-        region_propose_with_cluster_id(r, clock, t->federation, NULL) == ERR_OK)
+        region_propose_command_with_cluster_id(r, clock, t->federation, NULL) == ERR_OK)
         r->proof = proof;
     if (r->state == FEED_UP || r->state == FEED_JOINING)
         take_over_lost_homes(r, t);
     region_propose_version_upgrade(r);
     home_lease_store_auto_failover_flag(r);
-    trust_store(r);
+    replicated_auth_persist_sync_time(r);
     r->n->metrics.region_conflicts_dropped +=
         trim_to_conflict_limit(r->n, keys_prefix(KEYS_CONFLICT));
     if (may_write_resolved(r->n))
@@ -334,5 +338,5 @@ void region_run_maintenance(struct region *r)
     else
         r->proof = 0;
     store_backup_note(r);
-    alarms_check(r);
+    region_alarms_check(r);
 }

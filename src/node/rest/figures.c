@@ -81,7 +81,7 @@ static void handle_request(struct call_request *request)
     const struct figures *f = n->state.figures;
     struct http_answer a;
     double values[SAMPLES_KEPT];
-    struct rest_figures *out = rest_time_series_begin(
+    struct rest_time_series *out = rest_time_series_begin(
         n->header.member_id, STEP_MS,
         loop_wall_ms(n->loop) - (loop_now_ms(n->loop) - (f->next_ms - STEP_MS)), &call->arena);
     size_t kept = f->n < SAMPLES_KEPT ? f->n : SAMPLES_KEPT;

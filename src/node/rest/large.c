@@ -35,8 +35,8 @@ struct large {
     struct buf file;
     enum phase phase;
     bool busy, gone;
-    struct gather *gather;
-    struct config_faults faults;
+    struct batch_planner *gather;
+    struct config_errors faults;
     enum err err;
     const char *detail;
     struct batch batch;
@@ -77,7 +77,7 @@ static void answer(struct large *x, const struct http_answer *a)
     struct call *call = x->call;
     CHECK(!x->busy);
     x->node->metrics.requests_refused += a->status >= 400;
-    work_pop(call, &x->work);
+    call_pop_work_item(call, &x->work);
     call_answer_http(call, a);
     close_large(x);
 }
@@ -190,7 +190,7 @@ static void write_as_one_txn(struct large *x)
     c->given = given;
     c->plan = plan_from_gathered;
     c->gathers = c->large = false;
-    work_pop(call, &x->work);
+    call_pop_work_item(call, &x->work);
     close_large(x);
     call_resume((struct call_request *)call->work);
 }
@@ -210,7 +210,7 @@ static void gather_some(struct large *x)
 {
     const struct change_set *c = x->call->rest->change;
     bool more;
-    enum err e = batch_planner_plan_keys(x->gather, x->node->machine.kv, STEP_KEYS, &more);
+    enum err e = batch_planner_plan_next_keys(x->gather, x->node->machine.kv, STEP_KEYS, &more);
     if (e == ERR_CHANGES) {
         refuse(x, e, "one request takes 500,000 changes, of 256 MiB together");
     } else if (e != ERR_OK) {
@@ -236,12 +236,12 @@ static bool deletes_too_much(struct large *x)
         return false;
     /* Detach `x` from the call during the check. A refusal ends the call, which would free `x`
      * either at once or later, depending on the protocol. */
-    work_pop(x->call, &x->work);
+    call_pop_work_item(x->call, &x->work);
     bool refused = x->node->subsystems.hooks->regions->deletes(x->call, count);
     if (refused)
         close_large(x);
     else
-        work_push(x->call, &x->work, x->work.ops);
+        call_push_work_item(x->call, &x->work, x->work.ops);
     return refused;
 }
 
@@ -252,7 +252,7 @@ static bool exceeds_rate(struct large *x)
     enum err e = transaction_rate_limit_batch(request);
     if (e == ERR_OK)
         return false;
-    work_pop(x->call, &x->work);
+    call_pop_work_item(x->call, &x->work);
     call_refuse(request, e);
     close_large(x);
     return true;
@@ -309,7 +309,7 @@ static void begin_store(struct large *x)
     x->batch.without_now = n->machine.level >= MACHINE_LEVEL_GUARDS && !c->consent->now;
     x->phase = STORING;
     x->revision = 0;
-    batch_build_put_header_txn(&x->batch, &n->turn, &txn);
+    batch_build_txn_to_store_header(&x->batch, &n->turn, &txn);
     (void)propose(x, &txn);
 }
 
@@ -323,8 +323,8 @@ static bool store(struct large *x)
     if (!x->revision || x->told || x->stores >= STORES_MAX)
         return false;
     if (x->at < c->n) {
-        x->at += batch_build_save_step_txn(&x->batch, x->revision, x->steps++, c->items + x->at,
-                                           c->n - x->at, &n->turn, &txn);
+        x->at += batch_build_txn_to_store_step(&x->batch, x->revision, x->steps++, c->items + x->at,
+                                               c->n - x->at, &n->turn, &txn);
         return propose(x, &txn);
     }
     struct batch now;
@@ -337,7 +337,7 @@ static bool store(struct large *x)
     x->told = true;
     x->batch.state = BATCH_RUNNING;
     x->batch.head = now.head;
-    batch_build_put_header_txn(&x->batch, &n->turn, &txn);
+    batch_build_txn_to_store_header(&x->batch, &n->turn, &txn);
     return propose(x, &txn);
 }
 
@@ -474,7 +474,7 @@ void multi_txn_change_begin(struct call *call)
     x->user = arena_copy(&x->arena, user);
     buf_open(&x->file, &n->alloc);
     VEC_PUSH(&n->state.larges->items, &n->alloc, x);
-    work_push(call, &x->work, &large_work);
+    call_push_work_item(call, &x->work, &large_work);
     n->metrics.larges++;
     c->n = c->cap = c->n_faults = 0;
     node_request_loop_iteration(n);
@@ -585,7 +585,7 @@ static bool may_see(const struct call_request *request, const struct batch *b)
     enum call_verb verb = call->rest->batch->verb == BATCHES_RESUME ? CALL_PUT : CALL_READ;
     return (request->user.len &&
             span_equal(request->user, kv_author(call->node->machine.kv, b->head))) ||
-           call_is_item_allowed(request, call_key_resource(verb, kv_key(b->head)));
+           call_is_item_allowed(request, call_acl_resource_for_key(verb, kv_key(b->head)));
 }
 
 /* Returns the error for a missing or hidden batch. A caller who may not read batch keys gets a
@@ -609,7 +609,7 @@ static void resume(struct call_request *request, const struct batch *b)
                          .auth_revision = REQUEST_BY_NODE };
     next.state = BATCH_RUNNING;
     next.why = SPAN_NONE;
-    batch_build_put_header_txn(&next, &call->arena, &r.txn);
+    batch_build_txn_to_store_header(&next, &call->arena, &r.txn);
     request->keeps_author = true;
     call_commit(request, &r);
 }

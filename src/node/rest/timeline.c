@@ -22,7 +22,7 @@ struct looks {
 static bool may_read_key(void *context, struct span key)
 {
     const struct timeline_scan *x = context;
-    return call_is_item_allowed(&x->request, call_key_resource(CALL_READ, key));
+    return call_is_item_allowed(&x->request, call_acl_resource_for_key(CALL_READ, key));
 }
 
 static bool may_read_range(const void *context, struct span key, struct span end)
@@ -102,7 +102,7 @@ static bool step(struct node *n)
         const struct timeline_callbacks sight = { .may = may_read_key,
                                                   .may_read_range = may_read_range,
                                                   .context = x,
-                                                  .why = change_log_for_version };
+                                                  .why = change_log_get_for_key_version };
         bool more = timeline_scan_step(x->timeline, n->machine.kv, &sight, &n->apply);
         arena_reset(&n->apply);
         if (!more)

@@ -12,7 +12,7 @@ struct request_state {
     struct call_request request;
     struct call *call;
     struct rollout_rest_request *ask;
-    struct census *census;
+    struct client_census *census;
     bool admitted; /* the request is listed in rollouts.calls */
     /* The remaining fields are used only to start a rollout. */
     struct span asked;           /* the encoded plan with its waves as requested */
@@ -110,7 +110,8 @@ static bool may_use_gate(const struct request_state *a, const struct rollout_gat
 {
     return g->kind == ROLLOUT_PERSON ||
            call_is_item_allowed(
-               &a->request, call_key_resource(CALL_READ, gate_permission_key(g, &a->call->arena)));
+               &a->request,
+               call_acl_resource_for_key(CALL_READ, gate_permission_key(g, &a->call->arena)));
 }
 
 /* Authorizes the gates that the caller has specified. Gates that a guard requires need no
@@ -253,9 +254,9 @@ static void fix_waves(void *context)
     struct request_state *a = context;
     struct call *call = a->call;
     const char *why;
-    enum err e = rollout_waves_expand(&a->settled, client_census_get_clients(a->census),
-                                      rollout_list_region_names(call->node, &call->arena),
-                                      &call->arena, &why);
+    enum err e = rollout_expand_requested_waves(&a->settled, client_census_get_clients(a->census),
+                                                rollout_list_region_names(call->node, &call->arena),
+                                                &call->arena, &why);
     if (e != ERR_OK) {
         reject(a, e, why);
         return;

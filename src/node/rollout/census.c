@@ -2,8 +2,8 @@
 #include "node/rollout/rollout_int.h"
 #include "base/format.h"
 
-struct census {
-    struct census *next;
+struct client_census {
+    struct client_census *next;
     struct node *node;
     struct arena arena;
     uint64_t id;
@@ -28,7 +28,7 @@ static bool has_state(struct node *n)
     return cluster_can_serve_reads(n) && !transfer_is_loading_snapshot(n);
 }
 
-static void request_page(struct census *c, struct asked *m, struct span after)
+static void request_page(struct client_census *c, struct asked *m, struct span after)
 {
     struct peer_frame f = { .type = PEER_CENSUS };
     f.census.id = c->id;
@@ -39,7 +39,7 @@ static void request_page(struct census *c, struct asked *m, struct span after)
                  peers_send(c->node, m->id, &f);
 }
 
-static void count_own(struct census *c)
+static void count_own(struct client_census *c)
 {
     struct node *n = c->node;
     struct buf page;
@@ -55,7 +55,7 @@ static void count_own(struct census *c)
     c->own_done = !c->cursor.len;
 }
 
-static void finish(struct census *c)
+static void finish(struct client_census *c)
 {
     for (struct asked *m = c->members; m < c->members + c->n_members; m++) {
         m->awaited = false;
@@ -63,14 +63,14 @@ static void finish(struct census *c)
             c->clients.silent = m->name;
     }
     if (replica_is_leader(c->node))
-        c->report = rollout_driver_format_status(c->node, c->rollout, &c->arena);
+        c->report = rollout_format_control_loop_status(c->node, c->rollout, &c->arena);
     rollout_sort_and_dedup_clients(&c->clients, &c->arena);
     c->done(c->context);
 }
 
 static void on_timer(void *context)
 {
-    struct census *c = context;
+    struct client_census *c = context;
     struct loop *loop = c->node->loop;
     int64_t now = loop_now_ms(loop);
     bool awaits = false;
@@ -86,20 +86,20 @@ static void on_timer(void *context)
         finish(c);
 }
 
-struct census *client_census_open(struct node *n, int64_t id, struct span plan,
-                                  void (*done)(void *context), void *context)
+struct client_census *client_census_open(struct node *n, int64_t id, struct span plan,
+                                         void (*done)(void *context), void *context)
 {
     struct rollouts *all = n->state.rollouts;
     const struct cluster *cluster = replica_cluster(n);
-    struct census *c = mem_alloc(&n->alloc, sizeof(*c));
-    *c = (struct census){ .next = all->censuses,
-                          .node = n,
-                          .id = ++all->census_id,
-                          .rollout = id,
-                          .heard_ms = loop_now_ms(n->loop),
-                          .timer = { .callback = on_timer, .context = c },
-                          .done = done,
-                          .context = context };
+    struct client_census *c = mem_alloc(&n->alloc, sizeof(*c));
+    *c = (struct client_census){ .next = all->censuses,
+                                 .node = n,
+                                 .id = ++all->census_id,
+                                 .rollout = id,
+                                 .heard_ms = loop_now_ms(n->loop),
+                                 .timer = { .callback = on_timer, .context = c },
+                                 .done = done,
+                                 .context = context };
     all->censuses = c;
     c->clients.limits = n->machine.level >= MACHINE_LEVEL_WAVE_LIMITS;
     arena_open(&c->arena, &n->alloc);
@@ -119,12 +119,12 @@ struct census *client_census_open(struct node *n, int64_t id, struct span plan,
     return c;
 }
 
-void client_census_close(struct census **owner)
+void client_census_close(struct client_census **owner)
 {
-    struct census *c = *owner;
+    struct client_census *c = *owner;
     if (!c)
         return;
-    struct census **at = &c->node->state.rollouts->censuses;
+    struct client_census **at = &c->node->state.rollouts->censuses;
     while (*at != c)
         at = &(*at)->next;
     *at = c->next;
@@ -135,12 +135,12 @@ void client_census_close(struct census **owner)
     mem_free(&c->node->alloc, c, sizeof(*c));
 }
 
-const struct rollout_census *client_census_get_clients(const struct census *c)
+const struct rollout_census *client_census_get_clients(const struct client_census *c)
 {
     return &c->clients;
 }
 
-struct span client_census_get_gate_status(const struct census *c)
+struct span client_census_get_gate_status(const struct client_census *c)
 {
     return c->report;
 }
@@ -158,13 +158,13 @@ static void send_page(struct node *n, uint64_t to, const struct peer_census *q)
     f.counted.id = q->id;
     f.counted.next = buf_all(&cursor);
     f.counted.clients = buf_all(&page);
-    f.counted.report = rollout_driver_format_status(n, (int64_t)q->rollout, &n->turn);
+    f.counted.report = rollout_format_control_loop_status(n, (int64_t)q->rollout, &n->turn);
     peers_send(n, to, &f);
     buf_close(&page);
     buf_close(&cursor);
 }
 
-static void on_page(struct census *c, struct asked *m, const struct peer_counted *page)
+static void on_page(struct client_census *c, struct asked *m, const struct peer_counted *page)
 {
     bool good = rollout_decode_and_add_clients(&c->clients, page->clients, &c->arena);
     m->awaited = false;
@@ -183,7 +183,7 @@ bool client_census_on_peer_frame(struct node *n, uint64_t from, const struct pee
         send_page(n, from, &f->census);
     if (f->type != PEER_COUNTED)
         return f->type == PEER_CENSUS;
-    for (struct census *c = n->state.rollouts->censuses; c; c = c->next)
+    for (struct client_census *c = n->state.rollouts->censuses; c; c = c->next)
         for (size_t i = 0; i < c->n_members && c->id == f->counted.id; i++)
             if (c->members[i].id == from && c->members[i].awaited)
                 on_page(c, &c->members[i], &f->counted);

@@ -51,13 +51,14 @@ static const struct rollout_state *state_at(struct client_scan *x, int64_t revis
 static bool had_new_values(struct client_scan *x, bool flags, int64_t revision)
 {
     const struct rollout_state *s = x->rollout && revision ? state_at(x, revision) : NULL;
-    return s && (flags ? rollout_flag_waves_started(&x->plan, s)
+    return s && (flags ? rollout_has_started_flag_waves(&x->plan, s)
                        : rollout_first_wave_for_client(s, x->client.place) > 0);
 }
 
 static bool may_read(const struct client_scan *x, struct span user, struct span key)
 {
-    return authorize_user_for_resource(x->node, user, call_key_resource(CALL_READ, key)) == ERR_OK;
+    return authorize_user_for_resource(x->node, user, call_acl_resource_for_key(CALL_READ, key)) ==
+           ERR_OK;
 }
 
 /* Returns a copy of the plan with only the changes that the subscription's user may read, either in
@@ -118,7 +119,7 @@ static bool may_report_health(void *context, struct span user)
     if (authorize_user_for_resource(x->node, user, admin) == ERR_OK)
         return true;
     if (x->plan.reporters)
-        return rollout_accepts_reports_from(&x->plan, user);
+        return rollout_accepts_client_reports_from_user(&x->plan, user);
     for (size_t i = 0; i < x->plan.n_changes; i++)
         if (may_read(x, user, x->plan.changes[i].key))
             return true;
@@ -130,7 +131,7 @@ static int64_t critical_since_ms(const struct catalog_instance *i, struct arena 
 {
     struct catalog_record record;
     int64_t first = INT64_MAX;
-    catalog_read_instance(i, arena, &record);
+    catalog_read_instance_record(i, arena, &record);
     for (size_t k = 0; k < record.n_checks; k++) {
         const struct catalog_check *c = &record.checks[k];
         int64_t since = c->since_ms ? c->since_ms : kv_updated_ms(i->record);
@@ -153,7 +154,8 @@ static void evaluate_health(struct client_scan *x)
     struct catalog_key_parts place;
     if (!v || !catalog_parse_key(kv_key(v), CATALOG_SERVICES, &place))
         return;
-    const struct catalog_instance *i = catalog ? catalog_find_by_key(catalog, &place) : NULL;
+    const struct catalog_instance *i =
+        catalog ? catalog_find_instance_by_key(catalog, &place) : NULL;
     if (x->tracks && i && i->n_checks && i->own != CATALOG_CRITICAL)
         c->flags |= ROLLOUT_HEALTHY;
     if (!(c->flags & ROLLOUT_DELIVERED))
@@ -222,7 +224,8 @@ static void identify_process(struct client_scan *x, const struct delivery_row *r
 {
     struct rollout_client *c = &x->client;
     struct span boot = rollout_get_label(row->waves, SPAN("boot_id"));
-    c->process = rollout_process_id(row->user, row->client, row->instance, row->waves);
+    c->process =
+        rollout_compute_client_process_id(row->user, row->client, row->instance, row->waves);
     c->flags |= ROLLOUT_HAS_PROCESS | (boot.len ? ROLLOUT_HAS_BOOT_ID : 0U);
     c->flags |= x->polls ? ROLLOUT_POLLS : 0U;
     c->flags |= row->left ? ROLLOUT_LEFT : 0U;
@@ -253,10 +256,12 @@ static void begin_client(struct client_scan *x, const struct delivery_row *row)
         .host = rollout_get_label(row->waves, SPAN("host")),
         .zone = rollout_get_label(row->waves, rollout_zone_label(&x->plan)),
         .place = rollout_compute_client_bucket(&x->plan, row->waves, x->region),
-        .flags = (row->connected || x->polls ? 0U : ROLLOUT_IS_GONE) |
-                 (restarts ? ROLLOUT_RESTARTS : 0U) |
-                 (rollout_accepts_reports_from(&x->plan, row->user) ? 0U : ROLLOUT_UNCOUNTED) |
-                 (x->plan.n_environments ? ROLLOUT_UNGUARDED : 0U),
+        .flags =
+            (row->connected || x->polls ? 0U : ROLLOUT_IS_GONE) |
+            (restarts ? ROLLOUT_RESTARTS : 0U) |
+            (rollout_accepts_client_reports_from_user(&x->plan, row->user) ? 0U
+                                                                           : ROLLOUT_UNCOUNTED) |
+            (x->plan.n_environments ? ROLLOUT_UNGUARDED : 0U),
     };
     if (x->tracks)
         identify_process(x, row);
@@ -286,8 +291,8 @@ static struct span tagged_error(struct client_scan *x, const struct delivery_row
         return row->error;
     struct span root = keys_prefix(s->kind == DELIVERY_FLAGS ? KEYS_FLAG : KEYS_CONFIG);
     struct span key = ARENA_JOIN(&x->arena, root, s->environment, SPAN("/"), s->text);
-    return client_error_restrict_to_key_readers(row->error, key, s->kind != DELIVERY_KEY,
-                                                &x->arena);
+    return client_error_tag_with_required_permission(row->error, key, s->kind != DELIVERY_KEY,
+                                                     &x->arena);
 }
 
 /* True if the clients of `user` belong in this member's client list for a rollout. While the
@@ -296,7 +301,7 @@ static struct span tagged_error(struct client_scan *x, const struct delivery_row
  * client must be validated. */
 static bool is_listed(const struct client_scan *x, struct span user)
 {
-    return rollout_accepts_reports_from(&x->plan, user) ||
+    return rollout_accepts_client_reports_from_user(&x->plan, user) ||
            (!x->rollout && x->node->machine.level >= MACHINE_LEVEL_WAVE_LIMITS);
 }
 

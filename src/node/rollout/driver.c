@@ -18,7 +18,7 @@ struct driver {
     struct rollout_leader_state memory;
     /* The running census, which counts the rollout's clients. If it is NULL, `timer` starts the
      * next one. */
-    struct census *census;
+    struct client_census *census;
     struct loop_timer timer;
     struct rollout_gate_query asks[ROLLOUT_GATES_MAX];
     /* The rollout's state_revision when we last proposed a step, and the time of that proposal. */
@@ -82,14 +82,14 @@ static void log_step(struct node *n, const struct rollout *r, const struct rollo
     n->metrics.rollouts_undone += next->phase == ROLLOUT_UNDONE;
     slog(bad ? SLOG_WARN : SLOG_INFO, "a rollout takes a step", "id=%lld state=%s wave=%zu why=%s",
          (long long)r->id, rollout_phase_name(next->phase), next->n_waves,
-         slog_quote(
-             arena_text(&n->turn, client_error_redact_if_denied(next->why, NULL, NULL, &n->turn))));
+         slog_quote(arena_text(
+             &n->turn, client_error_redact_unless_authorized(next->why, NULL, NULL, &n->turn))));
 }
 
 /* Writes the audit record for a rollout step. Error texts from clients are left out, because they
  * may quote a config value. */
-void rollout_audit_step(struct node *n, const struct request *request, const struct rollout *r,
-                        const struct rollout_census *census)
+void rollout_write_step_to_audit_log(struct node *n, const struct request *request,
+                                     const struct rollout *r, const struct rollout_census *census)
 {
     static const char *const names[] = { "reporter", "client", "instance" };
     struct rollout_counts k = rollout_count_client_groups(&r->state, census);
@@ -113,13 +113,13 @@ static void propose(struct driver *d, const struct rollout *r, struct rollout_st
     const char *why = rollout_build_step_request(n, r, next, author, &n->turn, &request);
     if (why) {
         *next = r->state;
-        if (!rollout_hold_for_gate(next, "write", span_text(why), loop_wall_ms(n->loop)) ||
+        if (!rollout_put_on_hold_for_gate(next, "write", span_text(why), loop_wall_ms(n->loop)) ||
             rollout_build_step_request(n, r, next, SPAN("rollout"), &n->turn, &request))
             return;
     }
     if (replica_propose(n, &request, NULL, 0) != ERR_OK)
         return;
-    rollout_audit_step(n, &request, r, client_census_get_clients(d->census));
+    rollout_write_step_to_audit_log(n, &request, r, client_census_get_clients(d->census));
     d->proposed_on = r->state_revision;
     d->proposed_ms = now;
     if (!again)
@@ -208,7 +208,7 @@ static void on_timer(void *context)
     if (r)
         d->census = client_census_open(d->node, d->id, r->text, on_census_done, d);
     else
-        rollout_drivers_reconcile(d->node);
+        rollout_reconcile_control_loops(d->node);
 }
 
 /* ---- the set of drivers ---- */
@@ -232,7 +232,7 @@ static void drop(struct driver **at)
     mem_free(&d->node->alloc, d, sizeof(*d));
 }
 
-void rollout_drivers_reconcile(struct node *n)
+void rollout_reconcile_control_loops(struct node *n)
 {
     struct rollouts *all = n->state.rollouts;
     const struct rollout_set *set = rollout_active_set(config_get_rollout_index(n));
@@ -256,13 +256,13 @@ void rollout_drivers_reconcile(struct node *n)
     }
 }
 
-void rollout_drivers_close(struct node *n)
+void rollout_close_control_loops(struct node *n)
 {
     while (n->state.rollouts->drivers)
         drop(&n->state.rollouts->drivers);
 }
 
-struct span rollout_driver_format_status(struct node *n, int64_t id, struct arena *arena)
+struct span rollout_format_control_loop_status(struct node *n, int64_t id, struct arena *arena)
 {
     const struct driver *d = find(n, id);
     const struct rollout *r = d ? rollout_of(d) : NULL;

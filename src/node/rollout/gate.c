@@ -108,7 +108,7 @@ static bool validate_headers(struct node *n)
     return !why;
 }
 
-bool gate_validate_configured_urls(struct node *n)
+bool rollout_gate_validate_configured_urls(struct node *n)
 {
     if (!validate_headers(n))
         return false;

@@ -50,7 +50,7 @@ static void write_own(struct node *n, const struct txn *t, const struct rollout 
     if (e != ERR_OK)
         slog(SLOG_DEBUG, "a report on a rollout is not written", "error=%s", err_code(e));
     else if (stops)
-        rollout_audit_step(n, &r, stops, census);
+        rollout_write_step_to_audit_log(n, &r, stops, census);
 }
 
 void rollout_write_region_report(struct node *n, const struct rollout *r,

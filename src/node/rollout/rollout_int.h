@@ -21,7 +21,7 @@ enum {
 };
 
 struct rollouts {
-    struct census *censuses;
+    struct client_census *censuses;
     uint64_t census_id;
     struct driver *drivers;
     struct worker *gate_workers;
@@ -43,13 +43,13 @@ void rollout_encode_clients_page(struct node *n, int64_t id, struct span plan, s
 
 /* Starts a census, which collects the rollout's clients from all members. The callback is called
  * once, in a later loop iteration, unless the census is closed first. */
-struct census *client_census_open(struct node *n, int64_t id, struct span plan,
-                                  void (*done)(void *context), void *context);
+struct client_census *client_census_open(struct node *n, int64_t id, struct span plan,
+                                         void (*done)(void *context), void *context);
 /* Frees the census and sets *c to NULL. Does nothing if *c is already NULL. */
-void client_census_close(struct census **c);
-const struct rollout_census *client_census_get_clients(const struct census *c);
+void client_census_close(struct client_census **c);
+const struct rollout_census *client_census_get_clients(const struct client_census *c);
 /* Returns the leader's gate status as JSON; empty if none arrived. */
-struct span client_census_get_gate_status(const struct census *c);
+struct span client_census_get_gate_status(const struct client_census *c);
 bool client_census_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 
 /* ---- gate.c ---- */
@@ -63,7 +63,7 @@ struct rollout_gate_query {
     struct gate_job *job; /* NULL if no query is running */
 };
 /* Returns false, and logs the reason, if a configured Prometheus or hook URL is invalid. */
-bool gate_validate_configured_urls(struct node *n);
+bool rollout_gate_validate_configured_urls(struct node *n);
 /* Queries a gate. If it returns ROLLOUT_PENDING, the result is passed to the callback a->heard
  * later. `trial` is true when the gate is tested before the rollout starts. */
 struct rollout_gate_result rollout_gate_query(struct node *n, struct rollout_gate_query *a,
@@ -74,9 +74,9 @@ void rollout_gate_cancel_query(struct rollout_gate_query *a);
 /* ---- driver.c ---- */
 
 /* Keeps one driver (control loop) per active rollout on the leader, and none on followers. */
-void rollout_drivers_reconcile(struct node *n);
-void rollout_drivers_close(struct node *n);
-struct span rollout_driver_format_status(struct node *n, int64_t id, struct arena *arena);
+void rollout_reconcile_control_loops(struct node *n);
+void rollout_close_control_loops(struct node *n);
+struct span rollout_format_control_loop_status(struct node *n, int64_t id, struct arena *arena);
 /* Builds the write request that moves a rollout to its next state. Returns NULL on success, or the
  * reason why the rollout cannot advance. */
 const char *rollout_build_step_request(struct node *n, const struct rollout *r,
@@ -84,8 +84,8 @@ const char *rollout_build_step_request(struct node *n, const struct rollout *r,
                                        struct arena *arena, struct request *out);
 /* Writes the audit log entry for a rollout step that was just proposed. If client errors stop the
  * rollout, the entry names one of the clients that reported an error. */
-void rollout_audit_step(struct node *n, const struct request *request, const struct rollout *r,
-                        const struct rollout_census *census);
+void rollout_write_step_to_audit_log(struct node *n, const struct request *request,
+                                     const struct rollout *r, const struct rollout_census *census);
 
 /* ---- regions.c ---- */
 

@@ -6,13 +6,13 @@ static bool open(struct node *n)
     n->state.rollouts = mem_zero(&n->alloc, sizeof(*n->state.rollouts));
     n->state.rollouts->gate_workers =
         thread_pool_open(&n->alloc, n->loop, "gate", THREAD_NORMAL, GATE_WORKERS);
-    return gate_validate_configured_urls(n);
+    return rollout_gate_validate_configured_urls(n);
 }
 
 static void end(struct node *n)
 {
     n->state.rollouts->ended = true;
-    rollout_drivers_close(n);
+    rollout_close_control_loops(n);
     thread_drain(n->state.rollouts->gate_workers);
 }
 
@@ -28,7 +28,7 @@ static void on_keys_changed(struct node *n, const struct machine_done *d)
     (void)d;
     if (rollout_previous_active_set(config_get_rollout_index(n)) !=
         rollout_active_set(config_get_rollout_index(n)))
-        rollout_drivers_reconcile(n);
+        rollout_reconcile_control_loops(n);
 }
 
 static void remove_old(struct node *n)
@@ -48,9 +48,9 @@ static void remove_old(struct node *n)
 
 static void on_tick(struct node *n)
 {
-    if (!rollout_active_set_mod_revision(config_get_rollout_index(n)))
+    if (!rollout_get_active_set_change_revision(config_get_rollout_index(n)))
         return; /* no rollout has ever existed */
-    rollout_drivers_reconcile(n);
+    rollout_reconcile_control_loops(n);
     if (!replica_is_established_leader(n) || transfer_is_loading_snapshot(n))
         return;
     rollout_remove_old_reports(n);
@@ -75,7 +75,7 @@ const struct subsystem rollouts_subsystem = { .name = "rollouts",
                                               .close = close,
                                               .changed = on_keys_changed,
                                               .ours_alone = true,
-                                              .dropped = rollout_drivers_close,
+                                              .dropped = rollout_close_control_loops,
                                               .tick = on_tick,
                                               .frame = client_census_on_peer_frame,
                                               .measure = measure };

@@ -11,7 +11,7 @@ enum { FORWARD_TIMEOUT_MS = 2000 };
 struct task {
     struct work work;
     struct call *call;
-    struct region_task_run *running;
+    struct region_admin_task_run *running;
 };
 
 /* Writes the request to the audit log. The body is omitted if it has a webhook URL, which may
@@ -31,8 +31,8 @@ static void on_task_done(void *context, const struct region_result *result)
 {
     struct task *t = context;
     struct call *call = t->call;
-    struct json_answer a;
-    work_pop(call, &t->work);
+    struct json_response a;
+    call_pop_work_item(call, &t->work);
     audit(call, result->err);
     if (result->err != ERR_OK) {
         call_refuse_http(call, result->err, result->detail[0] ? result->detail : NULL);
@@ -53,7 +53,7 @@ static void on_task_done(void *context, const struct region_result *result)
 static void on_call_gone(struct call *call)
 {
     audit(call, ERR_REGION_WAITING);
-    region_admin_task_cancel(call->node, ((struct task *)call->work)->running);
+    region_admin_task_cancel_without_callback(call->node, ((struct task *)call->work)->running);
 }
 
 static const struct work_ops running = { .gone = on_call_gone };
@@ -63,9 +63,9 @@ static struct region_change change_of(const struct region_rest_request *a,
 {
     struct region_change c = { .name = a->name, .force = a->force };
     if (a->verb == REGIONS_ADD) {
-        c.kind = !t                                          ? REGION_CHANGE_FOUND
-                 : region_find(t, a->name) < 0 || !a->n_list ? REGION_CHANGE_ADD
-                                                             : REGION_CHANGE_URLS;
+        c.kind = !t                                                        ? REGION_CHANGE_FOUND
+                 : region_find_index_by_name(t, a->name) < 0 || !a->n_list ? REGION_CHANGE_ADD
+                                                                           : REGION_CHANGE_URLS;
         c.urls = a->list;
         c.n_urls = a->n_list;
     } else if (a->verb == REGIONS_SHARE) {
@@ -85,7 +85,7 @@ static struct region_change change_of(const struct region_rest_request *a,
     return c;
 }
 
-static struct region_task task_of(const struct call *call)
+static struct region_admin_task task_of(const struct call *call)
 {
     static const enum region_task_kind kinds[] = {
         [REGIONS_ADD] = REGION_TASK_CHANGE,      [REGIONS_REMOVE] = REGION_TASK_CHANGE,
@@ -96,25 +96,25 @@ static struct region_task task_of(const struct call *call)
         [REGIONS_DRILL] = REGION_TASK_DRILL,     [REGIONS_UNSHARE] = REGION_TASK_CHANGE,
     };
     const struct region_rest_request *a = call->rest->regions;
-    return (struct region_task){ .kind = kinds[a->verb],
-                                 .change = change_of(
-                                     a, regions_current_table(call->node->machine.regions)),
-                                 .prefix = a->prefix,
-                                 .region = a->name,
-                                 .force = a->force,
-                                 .dry_run = a->dry_run,
-                                 .drill_ms = a->drill_s * 1000,
-                                 .timeout_ms = a->wait_ms };
+    return (struct region_admin_task){ .kind = kinds[a->verb],
+                                       .change = change_of(
+                                           a, regions_current_table(call->node->machine.regions)),
+                                       .prefix = a->prefix,
+                                       .region = a->name,
+                                       .force = a->force,
+                                       .dry_run = a->dry_run,
+                                       .drill_ms = a->drill_s * 1000,
+                                       .timeout_ms = a->wait_ms };
 }
 
 static void run_task(struct call *call)
 {
-    struct region_task task = task_of(call);
+    struct region_admin_task task = task_of(call);
     struct task *t = ARENA_NEW(&call->arena, struct task);
     t->call = call;
     t->running = region_admin_task_start(call->node, &task, on_task_done, t);
     call_expect_wait(call);
-    work_push(call, &t->work, &running);
+    call_push_work_item(call, &t->work, &running);
 }
 
 static void run_here(struct call *call)
@@ -128,7 +128,7 @@ static void run_here(struct call *call)
         run_task(call);
 }
 
-static void on_forward_response(struct regional *x)
+static void on_forward_response(struct routing_call_state *x)
 {
     bool known_here = x->call->rest->regions->verb == REGIONS_WHAT_IF_LOST ||
                       span_equal(x->target, regions_local_name(x->call->node->machine.regions));
@@ -151,16 +151,19 @@ static bool is_listed(const struct region_rest_request *a, struct span name)
 /* Returns the region that must execute a change to a shared prefix's replication rule. If possible,
  * that is a region that stores the prefix both before and after the change. Among those, the
  * prefix's home region is preferred, then this region. */
-static struct span changer_of(const struct regions *regions, const struct region_rule *rule,
+static struct span changer_of(const struct regions *regions, const struct region_prefix_rule *rule,
                               const struct region_rest_request *a)
 {
     const struct region_table *t = regions_current_table(regions);
-    struct span self = regions_local_name(regions), home = regions_get_home(regions, rule).region;
-    bool holds = region_in_group(t, self, rule->group);
-    if (holds && rule->kind == REGION_HOME && region_find(t, home) >= 0 && is_listed(a, home))
+    struct span self = regions_local_name(regions),
+                home = regions_get_home_region_status(regions, rule).region;
+    bool holds = region_is_in_replication_group(t, self, rule->group);
+    if (holds && rule->kind == REGION_HOME && region_find_index_by_name(t, home) >= 0 &&
+        is_listed(a, home))
         return home;
     for (size_t i = 0; i < t->n_regions && !(holds && is_listed(a, self)); i++)
-        if (region_in_group(t, t->regions[i].name, rule->group) && is_listed(a, t->regions[i].name))
+        if (region_is_in_replication_group(t, t->regions[i].name, rule->group) &&
+            is_listed(a, t->regions[i].name))
             return t->regions[i].name;
     return self;
 }
@@ -173,13 +176,14 @@ static struct span actor_of(const struct regions *regions, const struct region_r
         (a->verb == REGIONS_STATUS && a->name.len) || (a->verb == REGIONS_REMOVE && !a->force) ||
         (a->verb == REGIONS_HOME && a->force))
         return a->name;
-    const struct region_rule *rule = t->upgraded ? region_get_prefix_rule(t, a->prefix) : NULL;
+    const struct region_prefix_rule *rule =
+        t->upgraded ? region_get_prefix_rule(t, a->prefix) : NULL;
     if (rule &&
         (a->verb == REGIONS_UNSHARE || (a->verb == REGIONS_SHARE && (a->n_list || a->force))))
         return changer_of(regions, rule, a);
     for (size_t i = 0; a->verb == REGIONS_HOME && i < t->n_rules; i++)
         if (span_equal(t->rules[i].prefix, a->prefix) && t->rules[i].kind == REGION_HOME)
-            return regions_get_home(regions, &t->rules[i]).region;
+            return regions_get_home_region_status(regions, &t->rules[i]).region;
     return regions_local_name(regions);
 }
 
@@ -187,9 +191,9 @@ static void answer_dry_run(struct call *call, bool here)
 {
     const struct region_rest_request *a = call->rest->regions;
     const struct region_table *t = regions_current_table(call->node->machine.regions);
-    struct region_task task = task_of(call);
+    struct region_admin_task task = task_of(call);
     const char *detail;
-    if (t && a->name.len && a->verb != REGIONS_ADD && region_find(t, a->name) < 0) {
+    if (t && a->name.len && a->verb != REGIONS_ADD && region_find_index_by_name(t, a->name) < 0) {
         /* A rejoin request may name a region that is not in our region table. After a split brain,
          * the table no longer lists the regions on the other side. */
         if (a->verb == REGIONS_REJOIN)
@@ -212,18 +216,19 @@ static void dispatch(struct call *call)
 {
     const struct region_rest_request *a = call->rest->regions;
     struct node *n = call->node;
-    struct regional *x = routing_get_call_state(call);
+    struct routing_call_state *x = routing_get_call_state(call);
     struct span actor = actor_of(n->machine.regions, a);
     bool here = span_equal(actor, regions_local_name(n->machine.regions));
-    if (!here && region_find(regions_current_table(n->machine.regions), actor) < 0)
+    if (!here && region_find_index_by_name(regions_current_table(n->machine.regions), actor) < 0)
         routing_reject_call(call, ERR_REGION_UNKNOWN, "region %.*s", TEXT(actor));
     else if (call->waiter.dry_run)
         answer_dry_run(call, here);
     else if (here && (replica_is_leader(n) || !replica_leader_id(n)))
         run_here(call);
     else
-        forward_call(x, actor, x->reads ? FORWARD_TIMEOUT_MS : a->wait_ms + FORWARD_TIMEOUT_MS,
-                     on_forward_response);
+        forward_call_to_region(x, actor,
+                               x->reads ? FORWARD_TIMEOUT_MS : a->wait_ms + FORWARD_TIMEOUT_MS,
+                               on_forward_response);
 }
 
 static bool has_valid_peers(struct call *call)
@@ -248,7 +253,7 @@ static void run(struct call_request *request)
     else if (!merge_webhook_url_is_allowed(call->rest->regions->webhook, &call->arena))
         call_refuse_http(call, ERR_BAD_REQUEST, "/webhook: must be https, or http to this machine");
     else if (verb == REGIONS_EXPLAIN && call->node->machine.regions)
-        traffic_handle_geodns_explain(call);
+        routing_handle_geodns_explain(call);
     else if (verb >= REGIONS_CONFLICTS && verb <= REGIONS_DISCARD)
         conflicts_handle_request(call);
     else if (regions_current_table(call->node->machine.regions))
@@ -270,7 +275,7 @@ void regions_handle_rest(struct call *call)
     static const struct call_resource user = { .verb = CALL_USER }, admin = { .verb = CALL_ADMIN };
     enum region_verb verb = call->rest->regions->verb;
     if (verb == REGIONS_HEALTH) {
-        traffic_handle_health_check(call);
+        routing_handle_traffic_health_check(call);
         return;
     }
     struct call_request *request = ARENA_NEW(&call->arena, struct call_request);

@@ -24,7 +24,8 @@ void read_barrier_on_state_dropped(struct node *n)
 }
 
 /* True if a read needs a read index because this member is staler than the read allows. Returns
- * false if there is no leader, because call_apply_consistency then rejects the read at once. */
+ * false if there is no leader, because call_apply_read_consistency_level then rejects the read at
+ * once. */
 static bool bounded_needs_leader(struct call *call)
 {
     return call->bounded && !call_is_within_max_staleness(call) && replica_leader_id(call->node);
@@ -36,10 +37,10 @@ bool read_barrier_may_be_needed(const struct call *call)
         return false;
     return !call->node->state.federation->caught_up ||
            session_consistency_level(call) >= CONSISTENCY_HOME || call->bounded ||
-           session_has_newer_region_table(call);
+           session_token_has_newer_region_table(call);
 }
 
-static bool barrier_needed(const struct regional *probe)
+static bool barrier_needed(const struct routing_call_state *probe)
 {
     struct call *call = probe->call;
     struct node *n = call->node;
@@ -61,10 +62,10 @@ static bool barrier_needed(const struct regional *probe)
      * quorum is confirmed after the request has run, with the table of that time. */
     if (probe->key.len)
         return (starting && level == CONSISTENCY_GLOBAL) ||
-               (probe->arriving && session_has_newer_region_table(call));
+               (probe->arriving && session_token_has_newer_region_table(call));
     /* Our region table shows the key as region-local, but a newer table may replicate it. Wait if
      * the request needs strong consistency, or if there is a sign that our table is old. */
-    return level >= CONSISTENCY_HOME || session_has_newer_region_table(call) ||
+    return level >= CONSISTENCY_HOME || session_token_has_newer_region_table(call) ||
            (starting && (!probe->reads || level == CONSISTENCY_SESSION));
 }
 
@@ -77,7 +78,7 @@ static void on_read_index(struct call *call, enum err e)
 {
     struct barrier *b = (struct barrier *)call->work;
     leave_barrier(call);
-    work_pop(call, &b->work);
+    call_pop_work_item(call, &b->work);
     if (e == ERR_TIMEOUT && call_requests_region_quorum(call) && call->node->machine.regions)
         /* Report that the global quorum is unreachable, not a timeout. The request has certainly
          * not run, while ERR_TIMEOUT would tell the client that its write may have taken effect. */
@@ -92,7 +93,8 @@ static void on_read_index(struct call *call, enum err e)
     b->resume(call);
 }
 
-bool read_barrier_wait_if_needed(const struct regional *probe, void (*resume)(struct call *call))
+bool read_barrier_wait_if_needed(const struct routing_call_state *probe,
+                                 void (*resume)(struct call *call))
 {
     static const struct work_ops ops = { .read = on_read_index, .gone = leave_barrier };
     struct call *call = probe->call;
@@ -119,7 +121,7 @@ bool read_barrier_wait_if_needed(const struct regional *probe, void (*resume)(st
         b->resume = resume;
         routing_get_call_state(call)->past_barrier = true;
         f->n_at_barrier++;
-        work_push(call, &b->work, &ops);
+        call_push_work_item(call, &b->work, &ops);
         forward_await_read_index(n, &call->waiter, 0);
     }
     return true;

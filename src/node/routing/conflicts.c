@@ -39,15 +39,16 @@ static enum err authorize(struct call *call, const struct region_conflict *c, bo
 {
     enum call_verb verb = writes ? CALL_PUT : CALL_READ;
     if (c->space != REGION_KEY)
-        return call_authorize(call, call_key_resource(CALL_ADMIN, c->key));
+        return call_authorize(call, call_acl_resource_for_key(CALL_ADMIN, c->key));
     enum err e = ERR_OK;
     if (keys_get_raw_access_protection(c->key, SPAN_NONE) == KEYS_RAW_HIDDEN)
-        e = call_authorize(call, call_prefix_resource(CALL_READ, KEYS_RESERVED, &call->arena));
-    return e == ERR_OK ? call_authorize(call, call_key_resource(verb, c->key)) : e;
+        e = call_authorize(call,
+                           call_acl_resource_for_prefix(CALL_READ, KEYS_RESERVED, &call->arena));
+    return e == ERR_OK ? call_authorize(call, call_acl_resource_for_key(verb, c->key)) : e;
 }
 
 /* Sends this region's response, or combines it with the responses of the other regions. */
-static void respond(struct call *call, struct json_answer *a)
+static void respond(struct call *call, struct json_response *a)
 {
     if (call->rest->regions->scope == CONFLICTS_HERE) {
         json_response_send(call, a);
@@ -63,7 +64,7 @@ static bool holds_copy_of_winner(const struct machine *m, const struct region_co
 {
     const struct region_table *t = regions_current_table(m->regions);
     struct span prefix = region_get_key_placement(m->regions, c->key).rule;
-    const struct region_rule *rule = t ? region_get_prefix_rule(t, prefix) : NULL;
+    const struct region_prefix_rule *rule = t ? region_get_prefix_rule(t, prefix) : NULL;
     const struct kv_version *first;
     struct kv_stamp stamp;
     return rule && rule->previous_group && !c->won.deleted && c->won.hlc <= rule->since &&
@@ -78,7 +79,7 @@ static bool holds_copy_of_winner(const struct machine *m, const struct region_co
  * back, it has replicated the write again with a new record number but the same timestamp. */
 static bool winner_is_current(const struct machine *m, const struct region_conflict *c)
 {
-    struct region_entry now = region_get_key_entry(m->region, c->key);
+    struct region_key_metadata now = region_get_key_replication_metadata(m->region, c->key);
     if (!now.version)
         return c->won.deleted || !c->won.number;
     if (holds_copy_of_winner(m, c))
@@ -167,7 +168,7 @@ static void write_conflict(struct call *call, struct jsonw *w, const struct conf
         write_summary(call, w, c->key, c->value);
     }
     jsonw_put_bool(w, "superseded", is_key && !winner_is_current(&call->node->machine, c));
-    if (region_restore_may_undo_revocation(c))
+    if (region_conflict_restore_may_undo_revocation(c))
         jsonw_put_bool(w, "may_undo_revocation", true);
     const struct kv_version *now = is_key ? kv_get(call->node->machine.kv, c->key, 0) : NULL;
     if (now) {
@@ -189,7 +190,7 @@ static void list(struct call *call)
     const struct kv *kv = call->node->machine.kv;
     struct span prefix = keys_prefix(KEYS_CONFLICT), end = kv_prefix_end(prefix, &call->arena);
     struct span from = name_of(call, ask->after);
-    struct json_answer a;
+    struct json_response a;
     struct kv_page page;
     size_t i = 0;
     CHECK(kv_page(kv, from, end, kv_revision(kv), SCAN_MAX, &call->arena, &page) == ERR_OK);
@@ -247,7 +248,7 @@ static struct span remote_writer(const struct node *n, struct span key);
 static void on_discarded(struct call_request *request, const struct reply *reply)
 {
     const struct conflict *c = request->context;
-    struct json_answer a;
+    struct json_response a;
     call_detach_request(request);
     struct call *call = request->call;
     /* True if the result of the resolution was produced in this region. A relayed discard does not
@@ -296,7 +297,7 @@ static void on_restored(struct call *call, const struct reply *reply)
 
 static const struct work_ops restoring = { .replied = on_restored };
 
-static void on_restored_at_home(struct regional *x)
+static void on_restored_at_home(struct routing_call_state *x)
 {
     if (!x->answer || x->answer->status != 200) {
         forward_send_response(x);
@@ -423,9 +424,10 @@ static void add_mount_bookkeeping(struct call *call, const struct region_conflic
         (struct kv_op){ .type = KV_OP_PUT, .put = { .key = store, .value = span_text(m->path) } };
     /* Restore an auth method's accessor key, without which its tokens are invalid. */
     if (mount_is_auth_path(m->path))
-        t->ops[t->n_ops++] = (struct kv_op){ .type = KV_OP_PUT,
-                                             .put = { .key = mount_accessor_key(m, &call->arena),
-                                                      .value = span_text(m->store) } };
+        t->ops[t->n_ops++] =
+            (struct kv_op){ .type = KV_OP_PUT,
+                            .put = { .key = mount_build_accessor_store_key(m, &call->arena),
+                                     .value = span_text(m->store) } };
 }
 
 /* True if the conflict is on an auxiliary key of a Vault mount: a bookkeeping key of the mount
@@ -473,12 +475,12 @@ static void write_loser(struct call *call, const struct region_conflict *c)
 static struct span remote_writer(const struct node *n, struct span key)
 {
     const struct region_table *t = regions_current_table(n->machine.regions);
-    struct region_place place = region_get_key_placement(n->machine.regions, key);
+    struct region_key_placement place = region_get_key_placement(n->machine.regions, key);
     struct span best = SPAN_NONE;
-    if (place.may != REGION_ABSENT || regions_removal_reason(n->machine.regions))
+    if (place.may != REGION_ABSENT || regions_local_region_removal_reason(n->machine.regions))
         return place.may == REGION_ELSEWHERE ? place.home : SPAN_NONE;
     for (const struct region_info *x = t->regions; x < t->regions + t->n_regions; x++)
-        if (region_in_group(t, x->name, place.group) &&
+        if (region_is_in_replication_group(t, x->name, place.group) &&
             (!best.len ||
              region_ms_since_heartbeat(n, x->name) < region_ms_since_heartbeat(n, best)))
             best = x->name;
@@ -496,7 +498,7 @@ static bool would_replace_cluster_ca(const struct machine *m, const struct regio
  * keys must be in this region, and must not still be waiting to be replicated
  * (core/secret/keyring.h). They then reach each region before the value, because records are
  * applied in causal order. */
-static bool has_encryption_keys(struct regional *x)
+static bool has_encryption_keys(struct routing_call_state *x)
 {
     struct node *n = x->call->node;
     const struct region_conflict *c = &x->restoring->of;
@@ -515,7 +517,7 @@ static bool has_encryption_keys(struct regional *x)
 
 static void restore(struct call *call, const struct region_conflict *c);
 
-static void on_keys_awaited(struct regional *x)
+static void on_keys_awaited(struct routing_call_state *x)
 {
     if (has_encryption_keys(x))
         restore(x->call, &x->restoring->of);
@@ -526,7 +528,7 @@ static void on_keys_awaited(struct regional *x)
                          "confman/seal first. Without any root key, run confman secret rotate");
 }
 
-static void write_loser_when_decryptable(struct regional *x)
+static void write_loser_when_decryptable(struct routing_call_state *x)
 {
     if (has_encryption_keys(x))
         write_loser(x->call, &x->restoring->of);
@@ -552,19 +554,20 @@ static void restore(struct call *call, const struct region_conflict *c)
                          "and clients: discard the conflict, and use confman ca rotate if needed");
     } else if (is_restored_with_mount(m->kv, c)) {
         discard(call, (struct conflict *)call->work);
-    } else if (!call->rest->regions->force && region_restore_may_undo_revocation(c)) {
+    } else if (!call->rest->regions->force && region_conflict_restore_may_undo_revocation(c)) {
         call_refuse_http(call, ERR_PRECONDITION,
                          "restoring this write may bring back a credential, permission or key that "
                          "was revoked or destroyed; review it, and use force to restore it");
     } else if (is_of_replaced_transit_key(m->kv, call->regional->restoring) &&
-               conflict_is_on_active_keyring(call, c)) {
+               conflict_key_currently_holds_keyring(call, c)) {
         call_refuse_http(call, ERR_PRECONDITION,
                          "this transit key has been deleted and created again since the conflict; "
                          "discard the conflict");
     } else if (writer.len) {
-        session_track_key(routing_get_call_state(call), c->key, SPAN_NONE);
-        forward_call(routing_get_call_state(call), writer, FORWARD_MS, on_restored_at_home);
-    } else if (conflict_is_on_active_keyring(call, c)) {
+        session_record_accessed_key_range(routing_get_call_state(call), c->key, SPAN_NONE);
+        forward_call_to_region(routing_get_call_state(call), writer, FORWARD_MS,
+                               on_restored_at_home);
+    } else if (conflict_key_currently_holds_keyring(call, c)) {
         if (conflict_can_merge_keyring(call, c))
             discard(call, (struct conflict *)call->work);
     } else if (refusal) {
@@ -582,7 +585,7 @@ void conflicts_handle_request(struct call *call)
 {
     const struct region_rest_request *ask = call->rest->regions;
     struct conflict *c = ARENA_NEW(&call->arena, struct conflict);
-    struct json_answer a;
+    struct json_response a;
     if (ask->verb == REGIONS_CONFLICTS) {
         list(call);
         return;
@@ -604,7 +607,7 @@ void conflicts_handle_request(struct call *call)
         return;
     }
     enum err e = authorize(call, &c->of, ask->verb != REGIONS_CONFLICT);
-    work_push(call, &c->work, &restoring);
+    call_push_work_item(call, &c->work, &restoring);
     if (e != ERR_OK) {
         call_end(call, e);
     } else if (call->waiter.dry_run) {

@@ -115,14 +115,15 @@ static bool stores_key(const struct node *n, struct span region, const json_t *i
 {
     uint32_t group =
         region_get_key_placement(n->machine.regions, jsonr_get_text(item, "key")).group;
-    return !group || region_in_group(regions_current_table(n->machine.regions), region, group);
+    return !group ||
+           region_is_in_replication_group(regions_current_table(n->machine.regions), region, group);
 }
 
 static void respond_with_list(struct call *call, struct survey *s)
 {
     struct cursor cursors[REGIONS_MAX + 1];
     const struct cursor *next;
-    struct json_answer a;
+    struct json_response a;
     int64_t room = call->rest->regions->limit;
     for (size_t i = 0; i < s->n; i++) {
         cursors[i].page = parse(s->bodies[i]);
@@ -161,7 +162,7 @@ static void respond_with_list(struct call *call, struct survey *s)
 
 static void respond_with_result(struct call *call, const struct survey *s)
 {
-    struct json_answer a;
+    struct json_response a;
     for (size_t i = 0; !s->result.len && i < s->n; i++)
         if (s->silent[i]) {
             routing_reject_call(call, s->timed_out ? ERR_HOME_SILENT : ERR_REGION_UNREACHABLE,
@@ -185,7 +186,7 @@ static void respond_with_result(struct call *call, const struct survey *s)
 
 /* ---- asking the regions ---- */
 
-static void on_response(struct regional *x);
+static void on_response(struct routing_call_state *x);
 
 static void ask_next(struct call *call, struct survey *s)
 {
@@ -211,10 +212,11 @@ static void ask_next(struct call *call, struct survey *s)
         call->http.path = ARENA_JOIN(&call->arena, SPAN("/v1/conflicts/"), ask->name);
         call->http.query = call->http.body = SPAN_NONE;
     }
-    forward_call(call->regional, s->names[s->asked++], restores ? FORWARD_MS : ASK_MS, on_response);
+    forward_call_to_region(call->regional, s->names[s->asked++], restores ? FORWARD_MS : ASK_MS,
+                           on_response);
 }
 
-static void on_response(struct regional *x)
+static void on_response(struct routing_call_state *x)
 {
     struct call *call = x->call;
     struct survey *s = (struct survey *)call->work;
@@ -260,6 +262,6 @@ void conflicts_query_other_regions(struct call *call, struct span body)
     while (query_remove_param(&call->http.query, "region", &call->arena, &unused))
         continue;
     routing_get_call_state(call)->conflict = SPAN_NONE;
-    work_push(call, &s->work, &surveying);
+    call_push_work_item(call, &s->work, &surveying);
     ask_next(call, s);
 }

@@ -9,7 +9,7 @@
 #include "core/keys/keys.h"
 #include "node/routing/routing_int.h"
 
-struct span delegate_encode_write(struct call *call, const struct request *r)
+struct span routing_encode_delegated_write(struct call *call, const struct request *r)
 {
     struct buf b;
     buf_open(&b, &call->node->alloc);
@@ -61,7 +61,7 @@ static struct request split_txn(struct call *call, struct request r, bool remote
     return r;
 }
 
-static enum err outcome_of(const struct regional *x)
+static enum err outcome_of(const struct routing_call_state *x)
 {
     for (int e = 0; x->answer && e < ERR_COUNT; e++)
         if (span_is(x->answer->body, err_code((enum err)e)))
@@ -69,7 +69,7 @@ static enum err outcome_of(const struct regional *x)
     return x->answer ? ERR_HOME_SILENT : x->err;
 }
 
-static void on_replicated(struct regional *x)
+static void on_replicated(struct routing_call_state *x)
 {
     struct call *call = x->call;
     struct reply reply = { .type = REQUEST_TXN, .err = outcome_of(x) };
@@ -89,22 +89,23 @@ static void on_replicated(struct regional *x)
     waiter_deliver_reply(&call->waiter, &reply);
 }
 
-static void on_home_response(struct regional *x)
+static void on_home_response(struct routing_call_state *x)
 {
     routing_wait_until(x, session_is_caught_up, x->answer ? FORWARD_MS : 0, on_replicated);
 }
 
 static bool is_logout_in_drained_region(const struct node *n, const struct request *r)
 {
-    return regions_is_drained(n->machine.regions) && r->type == REQUEST_TXN &&
+    return regions_local_region_is_drained(n->machine.regions) && r->type == REQUEST_TXN &&
            r->auth_revision == REQUEST_BY_NODE && !r->txn.n_compares && r->txn.n_success &&
            r->txn.success[0].type == KV_OP_PUT &&
            span_starts(r->txn.success[0].put.key, keys_prefix(KEYS_REVOKED));
 }
 
-bool delegate_write_to_home(struct call *call, const struct request *r)
+bool routing_delegate_write_to_home_region(struct call *call, const struct request *r)
 {
-    struct region_place place = region_get_key_placement(call->node->machine.regions, HOME_KEY);
+    struct region_key_placement place =
+        region_get_key_placement(call->node->machine.regions, HOME_KEY);
     bool splits = r->type == REQUEST_TXN && call_vault(call) &&
                   (!call->rest->secret || rest_needs_home_region(call->rest));
     bool makes_user =
@@ -112,22 +113,22 @@ bool delegate_write_to_home(struct call *call, const struct request *r)
     bool logs_out = is_logout_in_drained_region(call->node, r);
     if (place.may != REGION_ELSEWHERE || !(splits || makes_user || logs_out) || call->from->relayed)
         return false;
-    struct regional *x = routing_get_call_state(call);
+    struct routing_call_state *x = routing_get_call_state(call);
     struct request remote = splits ? split_txn(call, *r, true) : *r;
     struct request local = splits ? split_txn(call, *r, false) : *r;
     if (splits && !remote.txn.n_success)
         return false;
     struct http_request request = { .method = SPAN(METHOD_COMMAND),
-                                    .body = delegate_encode_write(call, &remote) };
+                                    .body = routing_encode_delegated_write(call, &remote) };
     x->rest_of_command =
-        splits && local.txn.n_success ? delegate_encode_write(call, &local) : SPAN_NONE;
+        splits && local.txn.n_success ? routing_encode_delegated_write(call, &local) : SPAN_NONE;
     x->target = arena_copy(&call->arena, place.home);
     x->answered = on_home_response;
-    session_track_key(x, HOME_KEY, SPAN_NONE);
-    /* Clear the key that session_track_key has just set. This write may be part of a login, and the
-     * client's actual request that follows must be routed by its own key. */
+    session_record_accessed_key_range(x, HOME_KEY, SPAN_NONE);
+    /* Clear the key that session_record_accessed_key_range has just set. This write may be part of
+     * a login, and the client's actual request that follows must be routed by its own key. */
     x->key = SPAN_NONE;
-    forward_request(x, &request, r->author, FORWARD_MS);
+    forward_request_to_region(x, &request, r->author, FORWARD_MS);
     return true;
 }
 
@@ -170,7 +171,7 @@ static void seal_by_revision(struct call *call, struct kv_txn *t)
     t->compares = compares;
 }
 
-void delegate_run_received_write(struct call *call, enum err refusal)
+void routing_run_delegated_write(struct call *call, enum err refusal)
 {
     struct request r;
     enum err e = refusal ? refusal : machine_command_read(call->http.body, &call->arena, &r);

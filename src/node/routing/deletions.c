@@ -54,7 +54,8 @@ static int64_t group_size(struct node *n, uint32_t group)
     return keys;
 }
 
-bool mass_delete_guard_allows(struct regional *x, struct span user, const struct region_verdict *v)
+bool mass_delete_guard_allows(struct routing_call_state *x, struct span user,
+                              const struct region_verdict *v)
 {
     struct node *n = x->call->node;
     int64_t count = (int64_t)v->deletions, recent = 0;

@@ -2,10 +2,10 @@
  * helpers for responses. */
 #include "node/routing/routing_int.h"
 
-struct regional *routing_get_call_state(struct call *call)
+struct routing_call_state *routing_get_call_state(struct call *call)
 {
     if (!call->regional) {
-        call->regional = ARENA_NEW(&call->arena, struct regional);
+        call->regional = ARENA_NEW(&call->arena, struct routing_call_state);
         call->regional->call = call;
     }
     return call->regional;
@@ -16,7 +16,7 @@ struct regional *routing_get_call_state(struct call *call)
 static void stop_waiting(struct call *call)
 {
     struct federation *f = call->node->state.federation;
-    struct regional *x = call->regional, *last = f->waiting.items[--f->waiting.n];
+    struct routing_call_state *x = call->regional, *last = f->waiting.items[--f->waiting.n];
     f->waiting.items[x->place] = last;
     last->place = x->place;
     loop_timer_clear(call->node->loop, &x->timer);
@@ -26,14 +26,14 @@ static const struct work_ops waiting = { .gone = stop_waiting };
 
 static void wake(void *context)
 {
-    struct regional *x = context;
+    struct routing_call_state *x = context;
     stop_waiting(x->call);
-    work_pop(x->call, &x->work);
+    call_pop_work_item(x->call, &x->work);
     x->then(x);
 }
 
-void routing_wait_until(struct regional *x, bool (*ready)(struct regional *x), int64_t ms,
-                        void (*then)(struct regional *x))
+void routing_wait_until(struct routing_call_state *x, bool (*ready)(struct routing_call_state *x),
+                        int64_t ms, void (*then)(struct routing_call_state *x))
 {
     struct node *n = x->call->node;
     struct federation *f = n->state.federation;
@@ -47,7 +47,7 @@ void routing_wait_until(struct regional *x, bool (*ready)(struct regional *x), i
     x->timer = (struct loop_timer){ .callback = wake, .context = x };
     VEC_PUSH(&f->waiting, &n->alloc, x);
     loop_timer_set(n->loop, &x->timer, loop_now_ms(n->loop) + ms);
-    work_push(x->call, &x->work, &waiting);
+    call_push_work_item(x->call, &x->work, &waiting);
 }
 
 /* Schedules the calls whose wait is over. They are resumed by a timer and not directly, so that the
@@ -95,7 +95,7 @@ void routing_reject_call(struct call *call, enum err e, const char *format, ...)
     routing_reject_with_text(call, e, arena_take_text(&call->arena, &b));
 }
 
-struct jsonw *json_response_begin(struct call *call, struct json_answer *a)
+struct jsonw *json_response_begin(struct call *call, struct json_response *a)
 {
     buf_open(&a->body, &call->node->alloc);
     jsonw_open(&a->w, &a->body);
@@ -103,7 +103,7 @@ struct jsonw *json_response_begin(struct call *call, struct json_answer *a)
     return &a->w;
 }
 
-void json_response_send(struct call *call, struct json_answer *a)
+void json_response_send(struct call *call, struct json_response *a)
 {
     struct http_answer out;
     jsonw_object_end(&a->w);
@@ -115,7 +115,7 @@ void json_response_send(struct call *call, struct json_answer *a)
 
 static bool open(struct node *n)
 {
-    static const struct region_hooks hooks = { .request = forward_handle_incoming,
+    static const struct region_hooks hooks = { .request = forward_handle_incoming_request,
                                                .advanced = on_replication_progress };
     n->state.federation = mem_zero(&n->alloc, sizeof(*n->state.federation));
     buf_open(&n->state.federation->push_token, &n->alloc);
@@ -151,5 +151,5 @@ const struct subsystem federation_subsystem = { .name = "federation",
                                                 .end = end,
                                                 .close = close,
                                                 .dropped = read_barrier_on_state_dropped,
-                                                .reauthorize = forward_reauthorize,
+                                                .reauthorize = forward_reauthorize_blocking_queries,
                                                 .tick = tick };

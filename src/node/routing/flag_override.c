@@ -50,7 +50,7 @@ static const struct kv_version *served_override(struct node *n, struct span key)
     for (size_t i = 0; i < flagset_levels(set); i++) {
         struct span flag = flagset_key(&n->turn, flagset_level(set, i), name);
         const struct kv_version *override =
-            kv_get(kv, rollout_override_key_for_flag(flag, &buffer), 0);
+            kv_get(kv, rollout_flag_key_to_override_key(flag, &buffer), 0);
         if (override || kv_get(kv, flag, 0))
             return override;
     }
@@ -71,7 +71,7 @@ static bool stays_off(struct span definition, const struct kv_version *override,
 
 /* ---- storing an override ---- */
 
-bool flag_override_try_local_kill_switch(struct regional *x)
+bool flag_override_try_disable_in_local_region(struct routing_call_state *x)
 {
     struct call *call = x->call;
     struct node *n = call->node;
@@ -122,7 +122,7 @@ enum err flag_override_validate_write(struct call *call, const struct request *r
         const struct kv_version *earlier = served_override(n, op->put.key);
         if (earlier && !stays_off(op->put.value, earlier, &n->turn))
             return refusal(call, ERR_FLAG_OVERRIDE);
-        count += !kv_get(n->machine.kv, rollout_override_key_for_flag(op->put.key, &buffer), 0);
+        count += !kv_get(n->machine.kv, rollout_flag_key_to_override_key(op->put.key, &buffer), 0);
     }
     return count > FLAG_OVERRIDES_MAX ? refusal(call, ERR_FLAG_OVERRIDES_FULL) : ERR_OK;
 }
@@ -159,7 +159,7 @@ static enum err require_unchanged_overrides(struct call *call, struct kv_txn *tx
     return ERR_OK;
 }
 
-enum err flag_override_rewrite_as_local(struct call *call, struct request *r)
+enum err flag_rewrite_write_as_region_local_override(struct call *call, struct request *r)
 {
     struct keys_buffer buffer;
     enum err e = call_reauthorize_kv_request(call, r);
@@ -176,7 +176,7 @@ enum err flag_override_rewrite_as_local(struct call *call, struct request *r)
             continue;
         ops[count] = *op;
         ops[count++].put.key =
-            arena_copy(&call->arena, rollout_override_key_for_flag(op->put.key, &buffer));
+            arena_copy(&call->arena, rollout_flag_key_to_override_key(op->put.key, &buffer));
     }
     r->txn.success = ops;
     r->txn.n_success = count;
@@ -193,7 +193,7 @@ enum err flag_override_rewrite_as_local(struct call *call, struct request *r)
 struct override_delivery {
     struct node *node;
     struct keys_buffer flag;
-    struct region_forwarding *forwarding; /* NULL once the home region has answered */
+    struct region_forwarded_request *forwarding; /* NULL once the home region has answered */
     int64_t retry_ms;
     bool refused;
 };
@@ -202,7 +202,7 @@ static struct span reason_key(struct span flag, struct arena *arena)
 {
     struct keys_buffer buffer;
     struct span log = ARENA_JOIN(arena, keys_prefix(KEYS_LOG), span_from(flag, KEYS_RESERVED.len));
-    return arena_copy(arena, rollout_override_key_for_flag(log, &buffer));
+    return arena_copy(arena, rollout_flag_key_to_override_key(log, &buffer));
 }
 
 /* True if the flag is off for all users. A flag that is stored as off is on for some users while a
@@ -325,7 +325,7 @@ static void deliver(struct node *n, const struct kv_version *override, struct sp
                               .headers = forward_build_internal_headers(n, &n->turn),
                               .body = build_change(n, override, key) };
     d->node = n;
-    rollout_flag_key_for_override(kv_key(override), &d->flag);
+    rollout_override_key_to_flag_key(kv_key(override), &d->flag);
     VEC_PUSH(&f->deliveries, &n->alloc, d);
     d->forwarding = region_forward_request(n, home, 0, &q, FORWARD_MS, on_delivered, d);
 }
@@ -342,7 +342,7 @@ static void forget_delivery(struct node *n, size_t at)
 
 /* True if this region's copy of the flags is up to date, and the home region probably accepts
  * writes. */
-static bool home_is_back(struct node *n, struct region_place place)
+static bool home_is_back(struct node *n, struct region_key_placement place)
 {
     if (place.may == REGION_WRITABLE)
         return region_home_lease_state(n) == REGION_LEASE_HELD;
@@ -353,7 +353,7 @@ static bool home_is_back(struct node *n, struct region_place place)
 /* True if this region has received all flag changes that the home region made before the override
  * was written. An older copy may show the flag as off although the home region had already switched
  * it on. */
-static bool copy_is_newer(struct node *n, struct region_place place,
+static bool copy_is_newer(struct node *n, struct region_key_placement place,
                           const struct kv_version *override)
 {
     int64_t age_ms = loop_wall_ms(n->loop) - kv_updated_ms(override);
@@ -371,11 +371,12 @@ void flag_overrides_tick(struct node *n)
     if (!replica_is_established_leader(n) || !cluster_can_serve_reads(n) || n->state.stopping ||
         !n->machine.regions || n->machine.level < MACHINE_LEVEL_REGIONS)
         return;
-    struct region_place place = region_get_key_placement(n->machine.regions, HOME_KEY);
+    struct region_key_placement place = region_get_key_placement(n->machine.regions, HOME_KEY);
     struct kv_range_result all = rollout_list_local_flag_overrides(n->machine.kv, 0, &n->turn);
     for (size_t i = 0; i < all.n && home_is_back(n, place); i++) {
         const struct kv_version *v = all.items[i];
-        struct span key = arena_copy(&n->turn, rollout_flag_key_for_override(kv_key(v), &buffer));
+        struct span key =
+            arena_copy(&n->turn, rollout_override_key_to_flag_key(kv_key(v), &buffer));
         if (!key.len || !copy_is_newer(n, place, v))
             continue;
         if (is_obsolete(n, v, key))

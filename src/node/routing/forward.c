@@ -45,7 +45,7 @@ static bool is_stripped_header(struct span name)
     return false;
 }
 
-static void copy_response(struct regional *x, const struct feed_answer *a)
+static void copy_response(struct routing_call_state *x, const struct feed_answer *a)
 {
     struct arena *arena = &x->call->arena;
     struct http_answer *out = x->answer = ARENA_NEW(arena, struct http_answer);
@@ -64,13 +64,13 @@ static void copy_response(struct regional *x, const struct feed_answer *a)
     }
 }
 
-static void untrack(struct regional *x)
+static void untrack(struct routing_call_state *x)
 {
     struct federation *f = x->call->node->state.federation;
     f->n_forwarded--;
     if (!x->blocks)
         return;
-    struct regional *last = f->blocking.items[--f->blocking.n];
+    struct routing_call_state *last = f->blocking.items[--f->blocking.n];
     f->blocking.items[x->place] = last;
     last->place = x->place;
     x->blocks = false;
@@ -78,10 +78,10 @@ static void untrack(struct regional *x)
 
 static void on_answer(void *context, enum err e, const struct feed_answer *a)
 {
-    struct regional *x = context;
+    struct routing_call_state *x = context;
     struct node *n = x->call->node;
     untrack(x);
-    work_pop(x->call, &x->work);
+    call_pop_work_item(x->call, &x->work);
     x->err = e != ERR_TIMEOUT ? e : x->reads ? ERR_REGION_UNREACHABLE : ERR_HOME_SILENT;
     x->answer = NULL;
     if (a)
@@ -107,8 +107,8 @@ struct span forward_build_internal_headers(struct node *n, struct arena *arena)
     return arena_take(arena, &headers);
 }
 
-void forward_request(struct regional *x, const struct http_request *r, struct span user,
-                     int64_t timeout_ms)
+void forward_request_to_region(struct routing_call_state *x, const struct http_request *r,
+                               struct span user, int64_t timeout_ms)
 {
     struct node *n = x->call->node;
     struct buf headers;
@@ -149,7 +149,7 @@ void forward_request(struct regional *x, const struct http_request *r, struct sp
         x->place = n->state.federation->blocking.n;
         VEC_PUSH(&n->state.federation->blocking, &n->alloc, x);
     }
-    work_push(x->call, &x->work, &forwarded);
+    call_push_work_item(x->call, &x->work, &forwarded);
     buf_close(&headers);
 }
 
@@ -170,8 +170,8 @@ static struct span proven_user(const struct call *call, const struct request *wh
     return proven ? who->author : SPAN_NONE;
 }
 
-void forward_call(struct regional *x, struct span region, int64_t timeout_ms,
-                  void (*answered)(struct regional *x))
+void forward_call_to_region(struct routing_call_state *x, struct span region, int64_t timeout_ms,
+                            void (*answered)(struct routing_call_state *x))
 {
     const char *level = !region.len                            ? "local"
                         : call_requests_region_quorum(x->call) ? "global_quorum"
@@ -211,7 +211,7 @@ void forward_call(struct regional *x, struct span region, int64_t timeout_ms,
     }
     x->target = arena_copy(&call->arena, region);
     x->answered = answered;
-    forward_request(x, &r, proven_user(call, &who), timeout_ms);
+    forward_request_to_region(x, &r, proven_user(call, &who), timeout_ms);
 }
 
 /* Checks that the credential of a forwarded blocking query has not expired or been revoked. The
@@ -223,7 +223,7 @@ static enum err recheck_caller(struct call *call)
     return e == ERR_OK && login_credential_is_revoked(call, who.author) ? ERR_AUTH_TOKEN : e;
 }
 
-void forward_reauthorize(struct node *n)
+void forward_reauthorize_blocking_queries(struct node *n)
 {
     const struct federation *f = n->state.federation;
     for (size_t i = f->blocking.n; i-- > 0;) {
@@ -238,7 +238,7 @@ void forward_reauthorize(struct node *n)
     }
 }
 
-static void on_consul_response(struct regional *x)
+static void on_consul_response(struct routing_call_state *x)
 {
     bool valid = x->answer && x->answer->status >= 200 && x->answer->status <= 599;
     enum err e = x->reads ? recheck_caller(x->call) : ERR_OK;
@@ -265,7 +265,7 @@ static struct span query_without_token(struct span query, struct arena *arena)
 void forward_consul_call(struct call *call, struct span region, int64_t wait_ms,
                          void (*done)(struct call *call, enum err e, const struct http_answer *a))
 {
-    struct regional *x = routing_get_call_state(call);
+    struct routing_call_state *x = routing_get_call_state(call);
     struct request who = { .type = REQUEST_TXN };
     struct http_request r = { .method =
                                   ARENA_JOIN(&call->arena, SPAN(METHOD_CONSUL), call->http.method),
@@ -278,7 +278,7 @@ void forward_consul_call(struct call *call, struct span region, int64_t wait_ms,
     if (e == ERR_OK && call->node->state.federation->n_forwarded >= CONSUL_CALLS_MAX)
         e = ERR_TOO_MANY_REQUESTS;
     if (e == ERR_OK)
-        e = call_rate_limit_forwarded(call);
+        e = call_rate_limit_forwarded_request(call);
     if (e != ERR_OK) {
         call_end(call, e);
         return;
@@ -290,10 +290,10 @@ void forward_consul_call(struct call *call, struct span region, int64_t wait_ms,
     x->blocks = x->reads && wait_ms;
     if (wait_ms)
         call_expect_wait(call);
-    forward_request(x, &r, proven_user(call, &who), wait_ms + FORWARD_MS);
+    forward_request_to_region(x, &r, proven_user(call, &who), wait_ms + FORWARD_MS);
 }
 
-void forward_send_response(struct regional *x)
+void forward_send_response(struct routing_call_state *x)
 {
     enum { GRPC_CODE_MAX = 16 };
     struct call *call = x->call;
@@ -387,7 +387,7 @@ static void copy_request(struct call *call, const struct feed_request *r)
                                         .body = arena_copy(arena, r->body) };
 }
 
-static enum err admit(struct regional *x)
+static enum err admit(struct routing_call_state *x)
 {
     const struct http_request *r = &x->call->http;
     struct node *n = x->call->node;
@@ -416,16 +416,16 @@ static void run_consul_call(struct call *call, enum err refusal)
     r.method = span_from(r.method, SPAN(METHOD_CONSUL).len);
     if (refusal == ERR_OK && call->node->state.federation->n_incoming > CONSUL_CALLS_MAX)
         refusal = ERR_TOO_MANY_REQUESTS;
-    consul_run_forwarded(call, &r, refusal);
+    consul_run_forwarded_request(call, &r, refusal);
 }
 
-void forward_handle_incoming(struct node *n, struct region_caller caller, struct span from,
-                             const struct feed_request *r)
+void forward_handle_incoming_request(struct node *n, struct region_caller caller, struct span from,
+                                     const struct feed_request *r)
 {
     struct federation *f = n->state.federation;
     struct incoming *in = mem_alloc(&n->alloc, sizeof(*in));
-    struct call *call = relay_create_forwarded_call(n, &in->relay, r->user);
-    struct regional *x = routing_get_call_state(call);
+    struct call *call = call_create_for_forwarded_request(n, &in->relay, r->user);
+    struct routing_call_state *x = routing_get_call_state(call);
     *in = (struct incoming){ { send_response }, call, caller, f->incoming, &f->incoming };
     if (in->next)
         in->next->link = &in->next;
@@ -445,11 +445,11 @@ void forward_handle_incoming(struct node *n, struct region_caller caller, struct
         memcpy(x->id, r->key.data, sizeof(x->id));
     enum err e = admit(x);
     if (span_is(r->method, METHOD_COMMAND))
-        delegate_run_received_write(call, e);
+        routing_run_delegated_write(call, e);
     else if (span_starts(r->method, SPAN(METHOD_CONSUL)))
         run_consul_call(call, e);
     else
-        relay_run_forwarded_call(call, e);
+        call_run_forwarded_request(call, e);
     node_request_loop_iteration(n);
 }
 

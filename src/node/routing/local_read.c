@@ -41,40 +41,42 @@ static bool is_removed(const struct call *call)
 
 /* Records the replication groups that a key range belongs to. x->key stays empty, because the call
  * must not be forwarded. */
-static void classify(struct regional *x, struct span key, struct span range_end)
+static void classify(struct routing_call_state *x, struct span key, struct span range_end)
 {
-    /* Set `x->key` to a placeholder. If it were empty, session_track_key would copy each watched
-     * key into the call's arena, and a long-lived stream's memory would keep growing. */
+    /* Set `x->key` to a placeholder. If it were empty, session_record_accessed_key_range would copy
+     * each watched key into the call's arena, and a long-lived stream's memory would keep
+     * growing. */
     x->key = HOME_KEY;
     x->groups = x->absent = 0;
     x->arriving = x->incomplete = x->unopened = x->homed_elsewhere = false;
     x->homed_here = x->home_in_transit = false;
-    session_track_key(x, key, range_end);
+    session_record_accessed_key_range(x, key, range_end);
     x->key = SPAN_NONE;
 }
 
 /* True if the keys look region-local, but may be shared according to a newer region table that this
  * member has not applied. */
-static bool table_is_outdated(const struct regional *x)
+static bool table_is_outdated(const struct routing_call_state *x)
 {
-    return x->arriving || (!x->groups && !x->absent && session_has_newer_region_table(x->call));
+    return x->arriving ||
+           (!x->groups && !x->absent && session_token_has_newer_region_table(x->call));
 }
 
-static bool awaits_home(const struct regional *x)
+static bool awaits_home(const struct routing_call_state *x)
 {
     return session_consistency_level(x->call) == CONSISTENCY_HOME &&
            (x->home_in_transit ||
             (x->homed_here && region_home_lease_state(x->call->node) == REGION_LEASE_AWAITED));
 }
 
-static bool is_ready(struct regional *x)
+static bool is_ready(struct routing_call_state *x)
 {
     return !table_is_outdated(x) && !awaits_home(x) && session_is_caught_up(x);
 }
 
 /* Checks that this region can serve the read with the requested consistency. If not, rejects the
  * call and returns false. */
-static bool check(struct regional *x)
+static bool check(struct routing_call_state *x)
 {
     if (table_is_outdated(x))
         call_end(x->call, x->arriving ? ERR_REGION_JOINING : ERR_SESSION_NOT_READY);
@@ -90,14 +92,15 @@ static bool check(struct regional *x)
 
 /* True if a waiting read can proceed. Its key range is classified again first, because the region
  * table may have changed during the wait. */
-static bool has_become_ready(struct regional *x)
+static bool has_become_ready(struct routing_call_state *x)
 {
     classify(x, x->local_read->key, x->local_read->range_end);
     return is_ready(x);
 }
 
-static void wait_until_ready(struct regional *x, struct span key, struct span range_end,
-                             void (*go_on)(struct call *call), void (*then)(struct regional *x))
+static void wait_until_ready(struct routing_call_state *x, struct span key, struct span range_end,
+                             void (*go_on)(struct call *call),
+                             void (*then)(struct routing_call_state *x))
 {
     struct arena *arena = &x->call->arena;
     struct local_read *r = x->local_read = ARENA_NEW(arena, struct local_read);
@@ -106,7 +109,7 @@ static void wait_until_ready(struct regional *x, struct span key, struct span ra
     routing_wait_until(x, has_become_ready, SESSION_WAIT_MS, then);
 }
 
-static void check_and_resume(struct regional *x)
+static void check_and_resume(struct routing_call_state *x)
 {
     classify(x, x->local_read->key, x->local_read->range_end);
     if (!check(x))
@@ -130,7 +133,7 @@ bool routing_defer_read_if_stale(struct call *call, void (*go_on)(struct call *c
         call_end(call, ERR_REGION_ABSENT);
         return true;
     }
-    struct regional *x = routing_get_call_state(call);
+    struct routing_call_state *x = routing_get_call_state(call);
     /* An unauthenticated caller gets no session token. A Vault request can still be unauthenticated
      * here, because its Vault token is checked later. */
     x->anonymous = !routing_is_authenticated(call);
@@ -146,7 +149,7 @@ bool routing_check_stream_freshness(struct call *call)
 {
     if (!demands_consistency(call) || !routing_is_authenticated(call))
         return true;
-    struct regional *x = routing_get_call_state(call);
+    struct routing_call_state *x = routing_get_call_state(call);
     x->reads = true;
     classify(x, HOME_KEY, SPAN_NONE);
     return check(x);
@@ -186,7 +189,7 @@ static bool subscribes_by_query(const struct call *call)
            (m->topic == PUSH_OF_CONFIGS || m->topic == PUSH_OF_DRAFTS);
 }
 
-static void resume_unchecked(struct regional *x)
+static void resume_unchecked(struct routing_call_state *x)
 {
     x->local_read->go_on(x->call);
 }
@@ -211,7 +214,7 @@ bool routing_defer_rest_read_if_stale(struct call *call, void (*go_on)(struct ca
         call_end(call, ERR_REGION_ABSENT);
         return true;
     }
-    struct regional *x = routing_get_call_state(call);
+    struct routing_call_state *x = routing_get_call_state(call);
     x->reads = true;
     if (route == ROUTE_SNAPSHOT)
         wait_until_ready(x, SPAN("\0"), SPAN("\0"), go_on, check_and_resume);
@@ -223,7 +226,7 @@ bool routing_defer_rest_read_if_stale(struct call *call, void (*go_on)(struct ca
 
 bool routing_check_subscribe_freshness(struct call *call)
 {
-    struct regional *x = call->regional;
+    struct routing_call_state *x = call->regional;
     if (!x || !x->local_read)
         return true;
     classify(x, HOME_KEY, SPAN_NONE);
@@ -232,7 +235,7 @@ bool routing_check_subscribe_freshness(struct call *call)
 
 /* ---- etcd's watches ---- */
 
-static void hold_message(struct regional *x, struct span bytes)
+static void hold_message(struct routing_call_state *x, struct span bytes)
 {
     struct held_message *m = ARENA_NEW(&x->call->arena, struct held_message);
     m->bytes = arena_copy(&x->call->arena, bytes);
@@ -242,7 +245,7 @@ static void hold_message(struct regional *x, struct span bytes)
 
 /* Processes the messages that arrived while the stream was waiting. If one of them starts another
  * wait, the remaining messages are queued again. */
-static void replay_messages(struct regional *x)
+static void replay_messages(struct routing_call_state *x)
 {
     const struct local_read *r = x->local_read;
     x->local_read = NULL;
@@ -259,7 +262,7 @@ bool routing_defer_watch_if_stale(struct call *call, const struct request *r, st
     bool lacks_copy = r->type == REQUEST_WATCH_ADD && awaits_copy(call, r->watch.key);
     if (!demands_consistency(call) && !waiting && !lacks_copy)
         return false;
-    struct regional *x = routing_get_call_state(call);
+    struct routing_call_state *x = routing_get_call_state(call);
     if (!x->local_read) {
         if (r->type != REQUEST_WATCH_ADD || !routing_is_authenticated(call))
             return false;

@@ -111,9 +111,10 @@ static void submit(struct merging *m, struct span url)
     thread_submit(m->worker, &m->job);
 }
 
-static bool should_merge(const struct node *n, const struct region_rule *rule)
+static bool should_merge(const struct node *n, const struct region_prefix_rule *rule)
 {
-    return rule->webhook.len && regions_is_first_in_group(n->machine.regions, rule->group) &&
+    return rule->webhook.len &&
+           regions_local_region_is_first_in_group(n->machine.regions, rule->group) &&
            region_get_key_placement(n->machine.regions, rule->prefix).may == REGION_WRITABLE &&
            !region_is_catching_up(n->machine.region, rule->group);
 }

@@ -5,7 +5,7 @@
 
 struct quorum_call {
     struct work work;
-    struct region_rounds *rounds;
+    struct region_quorum_request *rounds;
     uint32_t group;
     /* The region table's `cut` (the time of the last change to a prefix rule) when the vote
      * started. It is used to detect that a rule changed during the vote. */
@@ -34,14 +34,16 @@ bool quorum_applies_to_request(const struct request *r)
 /* Returns what this member must catch up on before it runs the GLOBAL_QUORUM request `r`. `r` is
  * NULL for a request on confman's own data, such as configs and flags, which all has one home
  * region. */
-static struct region_need need_of(const struct regional *x, const struct request *r)
+static struct region_quorum_requirement need_of(const struct routing_call_state *x,
+                                                const struct request *r)
 {
     const struct machine *m = &x->call->node->machine;
     struct kv_op op = { .type = KV_OP_NONE };
     if (!r || concerns_users_or_roles(r)) {
         bool ours =
             !x->reads && region_get_key_placement(m->regions, HOME_KEY).may == REGION_WRITABLE;
-        return (struct region_need){ .kind = ours ? REGION_NEEDS_HOME : REGION_NEEDS_ALL };
+        return (struct region_quorum_requirement){ .kind = ours ? REGION_NEEDS_HOME
+                                                                : REGION_NEEDS_ALL };
     }
     if (r->type == REQUEST_RANGE)
         op = (struct kv_op){ .type = KV_OP_RANGE, .range = r->range };
@@ -51,12 +53,12 @@ static struct region_need need_of(const struct regional *x, const struct request
         op = (struct kv_op){ .type = KV_OP_DELETE, .del = r->del };
     else if (r->type == REQUEST_TXN)
         op = (struct kv_op){ .type = KV_OP_TXN, .txn = &r->txn };
-    struct region_need need = region_quorum_requirement_for_op(m->region, &op);
+    struct region_quorum_requirement need = region_quorum_requirement_for_op(m->region, &op);
     need.key = arena_copy(&x->call->arena, need.key);
     return need;
 }
 
-void quorum_set_requirement_for_request(struct regional *x, const struct request *r)
+void quorum_set_requirement_for_request(struct routing_call_state *x, const struct request *r)
 {
     const struct rest_call *c = x->call->rest;
     if (call_requests_region_quorum(x->call) && x->groups)
@@ -70,16 +72,16 @@ static void release_quorum(struct call *call)
     region_quorum_request_close(call->node, q->rounds);
 }
 
-static void finish(struct regional *x)
+static void finish(struct routing_call_state *x)
 {
     release_quorum(x->call);
-    work_pop(x->call, &x->quorum->work);
+    call_pop_work_item(x->call, &x->quorum->work);
 }
 
 /* True if a retried write was answered with "already done", but its first attempt may have lost a
  * conflict with another region's write. That answer would mislead the client: a majority of regions
  * has received the write, but perhaps only as a conflict record. */
-static bool repeats_lost_write(const struct regional *x)
+static bool repeats_lost_write(const struct routing_call_state *x)
 {
     struct call *call = x->call;
     int repeated =
@@ -91,10 +93,10 @@ static bool repeats_lost_write(const struct regional *x)
 /* True if the prefix of the call's key has moved out of the replication group `group`, or a change
  * of its rule is pending and other regions may have applied it. A majority of the old group would
  * then not be a valid quorum for the key. */
-static bool prefix_left_group(const struct regional *x, uint32_t group)
+static bool prefix_left_group(const struct routing_call_state *x, uint32_t group)
 {
     const struct regions *r = x->call->node->machine.regions;
-    struct region_place place = region_get_key_placement(r, x->key);
+    struct region_key_placement place = region_get_key_placement(r, x->key);
     return x->key.len && (place.group != group ||
                           (regions_proposed_table(r) &&
                            span_equal(regions_current_table(r)->target.prefix, place.rule)));
@@ -102,14 +104,14 @@ static bool prefix_left_group(const struct regional *x, uint32_t group)
 
 /* True if a change of the region table has invalidated the votes collected so far. If the request
  * is a read that may span several prefixes, every change of a prefix rule invalidates them. */
-static bool votes_are_void(const struct regional *x)
+static bool votes_are_void(const struct routing_call_state *x)
 {
     const struct region_table *t = regions_current_table(x->call->node->machine.regions);
     return !t || prefix_left_group(x, x->quorum->group) ||
            (x->reads && x->need.kind != REGION_NEEDS_KEY && t->cut != x->quorum->cut);
 }
 
-static void conclude(struct regional *x, enum region_quorum_step step)
+static void conclude(struct routing_call_state *x, enum region_quorum_step step)
 {
     if (step == REGION_QUORUM_DONE && votes_are_void(x))
         step = REGION_QUORUM_UNKNOWN;
@@ -128,7 +130,7 @@ static void conclude(struct regional *x, enum region_quorum_step step)
 }
 
 /* True if a write timed out, so that its proposal may still commit. */
-static bool may_yet_be_written(const struct regional *x)
+static bool may_yet_be_written(const struct routing_call_state *x)
 {
     if (x->reads)
         return false;
@@ -142,7 +144,7 @@ static bool may_yet_be_written(const struct regional *x)
 /* Called when the request has run in this region. Holds the response until a majority of regions
  * confirms it. Errors are held too, because an answer such as "not found" is also a claim about the
  * current state. */
-static void on_local_result(struct regional *x)
+static void on_local_result(struct routing_call_state *x)
 {
     if (x->answer && !may_yet_be_written(x))
         region_quorum_request_on_executed(x->call->node, x->quorum->rounds);
@@ -153,12 +155,12 @@ static void on_local_result(struct regional *x)
 static void on_quorum_step(void *context, enum region_quorum_step step)
 {
     if (step == REGION_QUORUM_RUN)
-        forward_call(context, SPAN_NONE, FORWARD_LONG_MS, on_local_result);
+        forward_call_to_region(context, SPAN_NONE, FORWARD_LONG_MS, on_local_result);
     else
         conclude(context, step);
 }
 
-void quorum_begin_request(struct regional *x)
+void quorum_begin_request(struct routing_call_state *x)
 {
     static const struct work_ops ops = { .gone = release_quorum };
     struct call *call = x->call;
@@ -188,5 +190,5 @@ void quorum_begin_request(struct regional *x)
     x->quorum->cut = t->cut;
     x->quorum->rounds = region_quorum_request_open(
         n, group, x->need, x->has_id && !x->reads ? x->id : NULL, on_quorum_step, x);
-    work_push(call, &x->quorum->work, &ops);
+    call_push_work_item(call, &x->quorum->work, &ops);
 }

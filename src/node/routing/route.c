@@ -6,7 +6,7 @@
 #include "node/routing/routing_int.h"
 #include "node/secrets/secrets.h"
 
-static struct region_place place_of(const struct regional *x)
+static struct region_key_placement place_of(const struct routing_call_state *x)
 {
     return region_get_key_placement(x->call->node->machine.regions, x->key);
 }
@@ -17,11 +17,11 @@ static void refuse_absent(struct call *call, struct span key)
 {
     const struct regions *regions = call->node->machine.regions;
     const struct region_table *t = regions_current_table(regions);
-    struct region_place place = region_get_key_placement(regions, key.len ? key : HOME_KEY);
+    struct region_key_placement place = region_get_key_placement(regions, key.len ? key : HOME_KEY);
     struct buf names;
     buf_open(&names, &call->node->alloc);
     for (size_t i = 0; i < t->n_regions; i++)
-        if (region_in_group(t, t->regions[i].name, place.group))
+        if (region_is_in_replication_group(t, t->regions[i].name, place.group))
             buf_format(&names, "%s%.*s", names.len ? ", " : "", TEXT(t->regions[i].name));
     if (names.len)
         routing_reject_call(call, ERR_REGION_ABSENT, "%.*s is kept in: %s", TEXT(place.rule),
@@ -57,13 +57,13 @@ static void reject_with_verdict(struct call *call, const struct region_verdict *
 /* ---- running the call ---- */
 
 /* Returns the revision at which this region applied an earlier attempt of the write, or 0. */
-static int64_t earlier_attempt(const struct regional *x)
+static int64_t earlier_attempt(const struct routing_call_state *x)
 {
     const struct region_state *s = x->call->node->machine.region;
-    return x->has_id && !x->reads ? region_find_request_revision(s, x->id) : 0;
+    return x->has_id && !x->reads ? region_find_revision_by_request_id(s, x->id) : 0;
 }
 
-static void run_here(struct regional *x)
+static void run_here(struct routing_call_state *x)
 {
     int64_t revision = earlier_attempt(x);
     if (call_requests_region_quorum(x->call) && x->call->waiter.dry_run)
@@ -78,37 +78,37 @@ static void run_here(struct regional *x)
 
 /* Delays the response until the write has been replicated to this region, so that the client can
  * read it back. */
-static void on_home_response(struct regional *x)
+static void on_home_response(struct routing_call_state *x)
 {
-    if ((!x->answer || x->answer->status == 503) && flag_override_try_local_kill_switch(x))
+    if ((!x->answer || x->answer->status == 503) && flag_override_try_disable_in_local_region(x))
         return;
     routing_wait_until(x, session_is_caught_up, x->answer && !x->reads ? SESSION_WAIT_MS : 0,
                        forward_send_response);
 }
 
-static bool is_moving(const struct regional *x)
+static bool is_moving(const struct routing_call_state *x)
 {
     uint8_t may = place_of(x).may;
     return x->forwardable && (may == REGION_MOVING || may == REGION_JOINING);
 }
 
 /* Returns the state of this region's home lease, if this region is the home of the call's keys. */
-static enum region_lease lease_for(const struct regional *x)
+static enum region_lease lease_for(const struct routing_call_state *x)
 {
-    struct region_place place = place_of(x);
+    struct region_key_placement place = place_of(x);
     bool serves = place.may == REGION_WRITABLE || (place.may == REGION_DRAINED && x->reads);
     bool at_home = x->forwardable && place.kind == REGION_HOME && serves;
     return at_home ? region_home_lease_state(x->call->node) : REGION_LEASE_HELD;
 }
 
-static bool home_settled(struct regional *x)
+static bool home_settled(struct routing_call_state *x)
 {
     return !is_moving(x) && lease_for(x) != REGION_LEASE_AWAITED;
 }
 
-static void on_fenced(struct regional *x)
+static void on_fenced(struct routing_call_state *x)
 {
-    if (flag_override_try_local_kill_switch(x) ||
+    if (flag_override_try_disable_in_local_region(x) ||
         routing_reject_on_standby(x->call, ERR_REGION_FENCED))
         return;
     x->call->node->metrics.region_writes_fenced += !x->reads;
@@ -118,25 +118,25 @@ static void on_fenced(struct regional *x)
 /* Handles a call whose keys have no writable home region, because the home is moving or still
  * joining. The call fails, unless it switches flags off; that runs locally. A move to an
  * unreachable region never finishes, and must not block a kill switch. */
-static void on_no_home(struct regional *x, struct region_place place)
+static void on_no_home(struct routing_call_state *x, struct region_key_placement place)
 {
     enum err e = place.may == REGION_MOVING ? ERR_REGION_MOVING : ERR_REGION_JOINING;
-    if (!flag_override_try_local_kill_switch(x) && !routing_reject_on_standby(x->call, e))
+    if (!flag_override_try_disable_in_local_region(x) && !routing_reject_on_standby(x->call, e))
         call_end(x->call, e);
 }
 
-static void forward_home(struct regional *x, struct span home, int64_t timeout_ms)
+static void forward_home(struct routing_call_state *x, struct span home, int64_t timeout_ms)
 {
-    enum err e = call_rate_limit_forwarded(x->call);
+    enum err e = call_rate_limit_forwarded_request(x->call);
     if (e == ERR_OK)
-        forward_call(x, home, timeout_ms, on_home_response);
+        forward_call_to_region(x, home, timeout_ms, on_home_response);
     else
         call_end(x->call, e);
 }
 
 /* True if another region's request for a secret has reached a sealed follower. The client cannot
  * choose another member of this region, so the request goes to the leader. */
-static bool reached_sealed_follower(const struct regional *x)
+static bool reached_sealed_follower(const struct routing_call_state *x)
 {
     enum { LEVEL_MIN = 23 }; /* an older leader would skip the global quorum */
     const struct call *call = x->call;
@@ -146,10 +146,10 @@ static bool reached_sealed_follower(const struct regional *x)
            !seal_is_unsealed(n);
 }
 
-static void route(struct regional *x)
+static void route(struct routing_call_state *x)
 {
     struct call *call = x->call;
-    struct region_place place = place_of(x);
+    struct region_key_placement place = place_of(x);
     bool is_long = call->rest && call->rest->change &&
                    (call->rest->change->import || call->rest->change->gathers);
     /* Do not forward a retry if this region has already applied the write's first attempt. If this
@@ -165,8 +165,8 @@ static void route(struct regional *x)
     else if (!x->go_on || forwards)
         forward_home(x, place.home, is_long ? FORWARD_LONG_MS : FORWARD_MS);
     else if (reached_sealed_follower(x))
-        forward_call(x, regions_local_name(call->node->machine.regions), FORWARD_MS,
-                     forward_send_response);
+        forward_call_to_region(x, regions_local_name(call->node->machine.regions), FORWARD_MS,
+                               forward_send_response);
     else
         routing_wait_until(x, session_is_caught_up, SESSION_WAIT_MS, run_here);
 }
@@ -181,10 +181,10 @@ bool routing_is_authenticated(struct call *call)
 static struct span crdt_type_of(const struct call *call)
 {
     const struct regions *regions = call->node->machine.regions;
-    struct region_place place = region_get_key_placement(regions, call->rest->key);
-    const struct region_rule *rule =
+    struct region_key_placement place = region_get_key_placement(regions, call->rest->key);
+    const struct region_prefix_rule *rule =
         place.group ? region_get_prefix_rule(regions_current_table(regions), place.rule) : NULL;
-    return rule && rule->type ? span_text(region_type_name(rule->type)) : SPAN_NONE;
+    return rule && rule->type ? span_text(region_merge_policy_name(rule->type)) : SPAN_NONE;
 }
 
 /* Records the CRDT type that a REST call expects its key to have. The client can name it in
@@ -203,7 +203,7 @@ static void note_expected_type(struct call *call)
 
 static bool refuse_other_type(struct call *call)
 {
-    const struct regional *x = call->regional;
+    const struct routing_call_state *x = call->regional;
     if (!x || !x->crdt_type.len || span_equal(x->crdt_type, crdt_type_of(call)) ||
         !routing_is_authenticated(call))
         return false;
@@ -215,7 +215,8 @@ static bool refuse_other_type(struct call *call)
 
 /* Derives the request ID by hashing the client's idempotency key with the user, method, path and
  * query. The same key thus gives different IDs for different users or requests. */
-static void derive_request_id(struct regional *x, const struct http_request *r, struct span key)
+static void derive_request_id(struct routing_call_state *x, const struct http_request *r,
+                              struct span key)
 {
     struct request who = { .type = REQUEST_TXN };
     uint8_t hash[BEARER_HASH];
@@ -234,7 +235,7 @@ static void derive_request_id(struct regional *x, const struct http_request *r, 
 
 /* Derives the call's request ID from its idempotency key. If a global quorum write has no such key,
  * one is generated, so that the client can later query the write's outcome. */
-static void assign_request_id(struct regional *x, const struct http_request *r)
+static void assign_request_id(struct routing_call_state *x, const struct http_request *r)
 {
     char key[2 * REGION_REQUEST_BYTES + 1];
     if (!x->has_id && !x->id_key.len && !x->reads && call_requests_region_quorum(x->call)) {
@@ -288,7 +289,7 @@ static bool wants_home(const struct call *call)
 /* Rejects a request that needs cross-region consistency if its prefix is about to be shared, or is
  * moving to another replication group. Returns true if it did. Other regions may already have made
  * that change and written to the prefix, and the request would miss their writes. */
-static bool refuse_arriving(const struct regional *probe)
+static bool refuse_arriving(const struct routing_call_state *probe)
 {
     struct call *call = probe->call;
     bool strict = wants_home(call) || call_requests_region_quorum(call) || call->bounded ||
@@ -301,7 +302,7 @@ static bool refuse_arriving(const struct regional *probe)
 
 /* Records in `x` which keys and replication groups a REST request accesses, according to the
  * current region table. */
-static void classify_rest(struct regional *x)
+static void classify_rest(struct routing_call_state *x)
 {
     const struct rest_call *c = x->call->rest;
     x->reads = !rest_request_modifies_state(c, &x->call->http);
@@ -309,21 +310,20 @@ static void classify_rest(struct regional *x)
     if (c->confirm_deletions)
         x->confirm_deletions = c->confirm_deletions;
     if (rest_needs_home_region(c))
-        session_track_key(x, HOME_KEY, SPAN_NONE);
-    else if (rest_accesses_plain_keys(c))
-        session_track_request_keys(x, &c->request);
+        session_record_accessed_key_range(x, HOME_KEY, SPAN_NONE);
+    else if (rest_is_raw_kv_request(c))
+        session_record_keys_accessed_by_request(x, &c->request);
 }
 
 static bool route_rest(struct call *call, void (*go_on)(struct call *call))
 {
     const struct rest_call *c = call->rest;
-    if (call_has_session_token(call) &&
-        (rest_needs_home_region(c) || rest_accesses_plain_keys(c)) &&
-        session_reject_if_not_federated(call))
+    if (call_has_session_token(call) && (rest_needs_home_region(c) || rest_is_raw_kv_request(c)) &&
+        session_reject_token_if_no_region_table(call))
         return true;
     if (!call->node->machine.regions)
         return false;
-    struct regional *x = routing_get_call_state(call);
+    struct routing_call_state *x = routing_get_call_state(call);
     bool streams = rest_is_event_stream(c) || c->route == ROUTE_SNAPSHOT;
     if (streams && (wants_home(call) || call->from->relayed)) {
         call_refuse_http(call, ERR_BAD_REQUEST, "streams are not forwarded");
@@ -363,9 +363,9 @@ static bool on_rest_request(struct call *call, void (*go_on)(struct call *call))
     if (refuse_other_type(call) || routing_defer_rest_read_if_stale(call, go_on))
         return true;
     if (read_barrier_may_be_needed(call) &&
-        (rest_needs_home_region(call->rest) || rest_accesses_plain_keys(call->rest) ||
+        (rest_needs_home_region(call->rest) || rest_is_raw_kv_request(call->rest) ||
          call_requests_region_quorum(call))) {
-        struct regional probe = { .call = call };
+        struct routing_call_state probe = { .call = call };
         classify_rest(&probe);
         if (read_barrier_wait_if_needed(&probe, resume_rest)) {
             routing_get_call_state(call)->go_on = go_on;
@@ -382,12 +382,12 @@ static void decode_again(struct call *call)
 
 /* Records in `x` which keys and replication groups an etcd API request accesses, according to the
  * current region table. */
-static void classify_message(struct regional *x, const struct request *r)
+static void classify_message(struct routing_call_state *x, const struct request *r)
 {
     struct call *call = x->call;
     struct region_verdict v;
     x->reads = !request_writes(r);
-    session_track_request_keys(x, r);
+    session_record_keys_accessed_by_request(x, r);
     x->forwardable = wants_home(call) || (call_requests_region_quorum(call) && !x->reads);
     if (!x->forwardable || x->reads || (!x->groups && !x->key.len))
         return;
@@ -416,7 +416,7 @@ static bool needs_routing(const struct call *call, const struct request *r)
             read_barrier_may_be_needed(call));
 }
 
-static bool runs_without_checks(const struct regional *x)
+static bool runs_without_checks(const struct routing_call_state *x)
 {
     return x->groups && !x->forwardable && !x->session.n && !x->call->bounded && !x->incomplete;
 }
@@ -425,20 +425,20 @@ static bool route_message(struct call *call, struct request *r, struct span byte
 {
     if (!needs_routing(call, r))
         return false;
-    struct regional probe = { .call = call };
+    struct routing_call_state probe = { .call = call };
     classify_message(&probe, r);
     call->writes |= !probe.reads && !call->waiter.dry_run;
     if (read_barrier_may_be_needed(call) && read_barrier_wait_if_needed(&probe, decode_again)) {
         routing_get_call_state(call)->message = arena_copy(&call->arena, bytes);
         return true;
     }
-    if (session_reject_if_not_federated(call) || refuse_arriving(&probe))
+    if (session_reject_token_if_no_region_table(call) || refuse_arriving(&probe))
         return true;
     bool global = call_requests_region_quorum(call) && call->node->machine.regions;
     if ((!(probe.groups | probe.absent) && !probe.key.len && !global) ||
         !routing_is_authenticated(call))
         return false;
-    struct regional *x = routing_get_call_state(call);
+    struct routing_call_state *x = routing_get_call_state(call);
     x->groups = probe.groups;
     x->absent = probe.absent;
     x->unopened = probe.unopened;
@@ -470,7 +470,7 @@ static bool on_home_moved(struct call *call, enum err e)
 {
     if (e != ERR_REGION_ELSEWHERE && e != ERR_REGION_MOVING)
         return false;
-    struct regional *x = routing_get_call_state(call);
+    struct routing_call_state *x = routing_get_call_state(call);
     /* Classify the REST call now if it has skipped routing. That happens when an outdated region
      * table showed its key as region-local. */
     if (call->rest && !call_vault(call) && !x->go_on) {
@@ -494,7 +494,7 @@ static size_t count_range(struct call *call, const struct kv_delete *d)
 
 static bool on_propose_override(struct call *call, struct request *r)
 {
-    enum err e = flag_override_rewrite_as_local(call, r);
+    enum err e = flag_rewrite_write_as_region_local_override(call, r);
     if (e == ERR_OK)
         return false;
     audit_log_request_outcome(call, r, e);
@@ -502,12 +502,12 @@ static bool on_propose_override(struct call *call, struct request *r)
     return true;
 }
 
-static bool lease_is_decided(struct regional *x)
+static bool lease_is_decided(struct routing_call_state *x)
 {
     return region_home_lease_state(x->call->node) != REGION_LEASE_AWAITED;
 }
 
-static void propose_held_write(struct regional *x)
+static void propose_held_write(struct routing_call_state *x)
 {
     call_propose(x->call, x->held_write);
 }
@@ -515,15 +515,16 @@ static void propose_held_write(struct regional *x)
 /* Delays a write, at most once per call, while this region waits for its lease as home region.
  * Returns true if the write is delayed. The lease is briefly missing after a restart or a move of
  * the home. */
-static bool await_lease(struct regional *x, const struct request *r, const struct region_verdict *v,
-                        enum err refusal)
+static bool await_lease(struct routing_call_state *x, const struct request *r,
+                        const struct region_verdict *v, enum err refusal)
 {
     struct call *call = x->call;
     if (refusal != ERR_OK || !v->needs_home || x->held_write || x->proposed ||
         lease_is_decided(x) || call->node->state.federation->waiting.n >= CALLS_MAX)
         return false;
     x->held_write = ARENA_NEW(&call->arena, struct request);
-    enum err e = machine_command_read(delegate_encode_write(call, r), &call->arena, x->held_write);
+    enum err e =
+        machine_command_read(routing_encode_delegated_write(call, r), &call->arena, x->held_write);
     if (e != ERR_OK)
         return false;
     x->held_write->plain = r->plain;
@@ -546,9 +547,10 @@ static bool prepares_keys(const struct call *call, const struct request *r)
 
 /* Attaches the call's request id to the write `r`, unless an earlier write of this call was already
  * applied with that id. */
-static void attach_request_id(struct regional *x, const struct machine *m, struct request *r)
+static void attach_request_id(struct routing_call_state *x, const struct machine *m,
+                              struct request *r)
 {
-    if (x->has_id && !(x->proposed && region_find_request_revision(m->region, x->id)))
+    if (x->has_id && !(x->proposed && region_find_revision_by_request_id(m->region, x->id)))
         r->id = x->id;
     x->proposed = true;
 }
@@ -560,13 +562,13 @@ static bool on_propose_shared(struct call *call, struct request *r)
     enum err e = machine_check_region_access(m, r, &v);
     if (e == ERR_OK && !v.group)
         return false;
-    struct regional *x = routing_get_call_state(call);
+    struct routing_call_state *x = routing_get_call_state(call);
     if (await_lease(x, r, &v, e))
         return true;
     /* Read the headers, which are a Vault client's only way to confirm a large deletion. */
     if (call_vault(call))
         on_head(call, &call->http);
-    session_track_key(x, request_of_auth(r->type) ? HOME_KEY : v.key, SPAN_NONE);
+    session_record_accessed_key_range(x, request_of_auth(r->type) ? HOME_KEY : v.key, SPAN_NONE);
     if ((e != ERR_OK || v.deletions) && call_reauthorize_kv_request(call, r) != ERR_OK)
         /* Do not reject an unauthorized write here; the state machine will deny it. The errors
          * below could reveal to the caller how many keys the range has. */
@@ -579,7 +581,7 @@ static bool on_propose_shared(struct call *call, struct request *r)
     if ((e == ERR_OK || steps) && !mass_delete_guard_allows(x, r->author, &v))
         return true;
     if (e != ERR_OK) {
-        if (!delegate_write_to_home(call, r) && !on_home_moved(call, e))
+        if (!routing_delegate_write_to_home_region(call, r) && !on_home_moved(call, e))
             reject_with_verdict(call, &v);
         return true;
     }
@@ -617,11 +619,11 @@ const struct regional_hooks federation_hooks = { .head = on_head,
                                                  .local_read = routing_defer_read_if_stale,
                                                  .may_subscribe = routing_check_subscribe_freshness,
                                                  .may_stream = routing_check_stream_freshness,
-                                                 .push_token = session_token_for_push,
+                                                 .push_token = session_token_for_push_messages,
                                                  .propose = on_propose,
                                                  .moved = on_home_moved,
                                                  .deletes = reject_mass_deletion,
-                                                 .delegate = delegate_write_to_home,
+                                                 .delegate = routing_delegate_write_to_home_region,
                                                  .overrides = flag_override_validate_write,
                                                  .consul = forward_consul_call,
                                                  .distrusts = region_auth_is_stale,

@@ -38,11 +38,11 @@ enum {
 #define TEXT(s) (int)((s).len < 200 ? (s).len : 200), (s).len ? (const char *)(s).data : ""
 
 struct federation {
-    VEC(struct regional *) waiting;
-    VEC(struct regional *) blocking; /* Consul queries that wait in another region */
+    VEC(struct routing_call_state *) waiting;
+    VEC(struct routing_call_state *) blocking; /* Consul queries that wait in another region */
     struct incoming *incoming;
     size_t n_incoming, n_forwarded, n_at_barrier;
-    struct buf push_token; /* the cached result of session_token_for_push */
+    struct buf push_token; /* the cached result of session_token_for_push_messages */
     int64_t push_token_revision;
     bool caught_up; /* this member has caught up with the leader since it loaded its state */
     /* State for merging conflicts through webhooks; NULL until a prefix has a webhook. */
@@ -53,7 +53,7 @@ struct federation {
 };
 
 /* A call's region-related state, allocated in its arena. */
-struct regional {
+struct routing_call_state {
     struct work work; /* active while the call waits or is forwarded */
     struct call *call;
     struct session session;
@@ -93,7 +93,8 @@ struct regional {
     /* The CRDT type that a REST call expects its key to have; empty if every type is accepted. */
     struct span crdt_type;
     struct quorum_call *quorum;
-    struct region_need need; /* how current this member must be for a GLOBAL_QUORUM request */
+    struct region_quorum_requirement
+        need; /* how current this member must be for a GLOBAL_QUORUM request */
     bool forwardable;
     bool past_barrier;
     /* Runs the call in this region; NULL if the call must start again in the home region. */
@@ -102,12 +103,12 @@ struct regional {
     /* The following fields are used while the call waits in routing_wait_until. */
     size_t place;
     struct loop_timer timer;
-    bool (*ready)(struct regional *x);
-    void (*then)(struct regional *x);
+    bool (*ready)(struct routing_call_state *x);
+    void (*then)(struct routing_call_state *x);
     /* Used while the call is forwarded. */
-    struct region_forwarding *forwarding;
+    struct region_forwarded_request *forwarding;
     bool blocks; /* the call is in federation->blocking, at index `place` */
-    void (*answered)(struct regional *x);
+    void (*answered)(struct routing_call_state *x);
     struct span target;   /* the region to which the call is forwarded */
     struct span answerer; /* the region that responded */
     enum err err;         /* the error, if there is no response */
@@ -120,23 +121,23 @@ struct regional {
 
 /* ---- federation.c ---- */
 
-struct regional *routing_get_call_state(struct call *call);
+struct routing_call_state *routing_get_call_state(struct call *call);
 /* Calls the callback `then` once `ready` returns true, or after `ms` milliseconds. Calls it
  * synchronously if no wait is needed. */
-void routing_wait_until(struct regional *x, bool (*ready)(struct regional *x), int64_t ms,
-                        void (*then)(struct regional *x));
+void routing_wait_until(struct routing_call_state *x, bool (*ready)(struct routing_call_state *x),
+                        int64_t ms, void (*then)(struct routing_call_state *x));
 /* Ends a call of any API with the error's text, followed by the formatted detail in parentheses. */
 __attribute__((format(printf, 3, 4))) void routing_reject_call(struct call *call, enum err e,
                                                                const char *format, ...);
 /* Like routing_reject_call, but `text` replaces the error's standard text. */
 void routing_reject_with_text(struct call *call, enum err e, const char *text);
 /* A response whose body is one JSON object. */
-struct json_answer {
+struct json_response {
     struct buf body;
     struct jsonw w;
 };
-struct jsonw *json_response_begin(struct call *call, struct json_answer *a);
-void json_response_send(struct call *call, struct json_answer *a);
+struct jsonw *json_response_begin(struct call *call, struct json_response *a);
+void json_response_send(struct call *call, struct json_response *a);
 
 /* ---- route.c ---- */
 
@@ -162,7 +163,8 @@ bool read_barrier_may_be_needed(
 /* Makes the call wait for a read index if our region table may be too old to route it. `routing`
  * describes the request according to that table. Returns true if the caller must stop: either the
  * call has ended, or `resume` will route it again after the wait. */
-bool read_barrier_wait_if_needed(const struct regional *routing, void (*resume)(struct call *call));
+bool read_barrier_wait_if_needed(const struct routing_call_state *routing,
+                                 void (*resume)(struct call *call));
 /* Sets federation.caught_up once this member has caught up with its leader after loading state. */
 void routing_update_caught_up_flag(struct node *n);
 void read_barrier_on_state_dropped(struct node *n);
@@ -174,45 +176,47 @@ enum consistency session_consistency_level(const struct call *call);
  * client has seen. */
 bool call_has_session_token(const struct call *call);
 /* True if the call's session token refers to a newer region table than this member has applied. */
-bool session_has_newer_region_table(const struct call *call);
+bool session_token_has_newer_region_table(const struct call *call);
 /* If the call has a session token but this cluster has no region table, rejects the call and
  * returns true. The cluster may be an empty replacement for a lost region, so ignoring the token
  * could hide the client's earlier writes. */
-bool session_reject_if_not_federated(struct call *call);
+bool session_reject_token_if_no_region_table(struct call *call);
 /* Returns a session token that covers this member's current configs and flags. The span is valid
  * until the state changes. */
-struct span session_token_for_push(struct node *n);
+struct span session_token_for_push_messages(struct node *n);
 /* Records that the call accesses the replication groups of this key or range. */
-void session_track_key(struct regional *x, struct span key, struct span range_end);
-void session_track_request_keys(struct regional *x, const struct request *r);
+void session_record_accessed_key_range(struct routing_call_state *x, struct span key,
+                                       struct span range_end);
+void session_record_keys_accessed_by_request(struct routing_call_state *x, const struct request *r);
 /* True if the call need not wait for its session token. Either this region has applied all that the
  * session has seen in the accessed replication groups, or it has left one of those groups and will
  * never catch up. */
-bool session_is_caught_up(struct regional *x);
+bool session_is_caught_up(struct routing_call_state *x);
 /* Returns false, and rejects the call, if this region cannot satisfy its session or
  * max_staleness_ms. */
-bool session_check_freshness(struct regional *x);
+bool session_check_freshness(struct routing_call_state *x);
 size_t session_build_headers(struct call *call, struct http_header *out);
 
 /* ---- forward.c ---- */
 
 /* Sends a request to x->target. x->answered is called later, with x->answer or x->err set. */
-void forward_request(struct regional *x, const struct http_request *r, struct span user,
-                     int64_t timeout_ms);
+void forward_request_to_region(struct routing_call_state *x, const struct http_request *r,
+                               struct span user, int64_t timeout_ms);
 /* Forwards the client's request to `region`, on behalf of the authenticated caller. Rejects the
  * call if it cannot be forwarded. */
-void forward_call(struct regional *x, struct span region, int64_t timeout_ms,
-                  void (*answered)(struct regional *x));
+void forward_call_to_region(struct routing_call_state *x, struct span region, int64_t timeout_ms,
+                            void (*answered)(struct routing_call_state *x));
 void forward_consul_call(struct call *call, struct span region, int64_t wait_ms,
                          void (*done)(struct call *call, enum err e, const struct http_answer *a));
 /* Ends the forwarded blocking queries whose credential is no longer valid. */
-void forward_reauthorize(struct node *n);
+void forward_reauthorize_blocking_queries(struct node *n);
 /* Returns the encoded headers for a request that this member sends on its own behalf, and not for a
  * client. */
 struct span forward_build_internal_headers(struct node *n, struct arena *arena);
-void forward_send_response(struct regional *x); /* sends the response or the error to the client */
-void forward_handle_incoming(struct node *n, struct region_caller caller, struct span from,
-                             const struct feed_request *r);
+void forward_send_response(
+    struct routing_call_state *x); /* sends the response or the error to the client */
+void forward_handle_incoming_request(struct node *n, struct region_caller caller, struct span from,
+                                     const struct feed_request *r);
 void forward_abort_all_incoming(struct node *n);
 
 /* ---- quorum.c ---- */
@@ -220,26 +224,27 @@ void forward_abort_all_incoming(struct node *n);
 bool call_requests_region_quorum(const struct call *call);
 /* true for requests on keys, users or roles */
 bool quorum_applies_to_request(const struct request *r);
-void quorum_set_requirement_for_request(struct regional *x,
+void quorum_set_requirement_for_request(struct routing_call_state *x,
                                         const struct request *r); /* r is NULL for a REST call */
-void quorum_begin_request(struct regional *x);
+void quorum_begin_request(struct routing_call_state *x);
 
 /* ---- delegate.c ---- */
 
-bool delegate_write_to_home(struct call *call, const struct request *r);
-void delegate_run_received_write(struct call *call, enum err refusal);
+bool routing_delegate_write_to_home_region(struct call *call, const struct request *r);
+void routing_run_delegated_write(struct call *call, enum err refusal);
 /* Returns the write as a log command in the call's arena. */
-struct span delegate_encode_write(struct call *call, const struct request *r);
+struct span routing_encode_delegated_write(struct call *call, const struct request *r);
 
 /* ---- flag_override.c ---- */
 
 /* Called when a call's home region is unavailable. If the call switches flags off, runs it in this
  * region and returns true. */
-bool flag_override_try_local_kill_switch(struct regional *x);
+bool flag_override_try_disable_in_local_region(struct routing_call_state *x);
 enum err flag_override_validate_write(struct call *call, const struct request *r) MUST_CHECK;
-/* Authorizes and validates the write of a call that flag_override_try_local_kill_switch has
+/* Authorizes and validates the write of a call that flag_override_try_disable_in_local_region has
  * accepted, and changes it to write region-local flag overrides. */
-enum err flag_override_rewrite_as_local(struct call *call, struct request *r) MUST_CHECK;
+enum err flag_rewrite_write_as_region_local_override(struct call *call,
+                                                     struct request *r) MUST_CHECK;
 void flag_overrides_tick(struct node *n);
 void flag_overrides_close(struct node *n);
 
@@ -250,15 +255,16 @@ bool merge_webhook_url_is_allowed(struct span webhook, struct arena *arena);
 
 /* ---- deletions.c ---- */
 
-bool mass_delete_guard_allows(struct regional *x, struct span user, const struct region_verdict *v);
+bool mass_delete_guard_allows(struct routing_call_state *x, struct span user,
+                              const struct region_verdict *v);
 void mass_delete_guard_close(struct node *n);
 
 /* ---- admin.c, status.c, traffic.c, conflicts.c: REST handlers ---- */
 
 void regions_respond_status(struct call *call);
 void regions_respond_data_loss_preview(struct call *call);
-void traffic_handle_geodns_explain(struct call *call);
-void traffic_handle_health_check(struct call *call);
+void routing_handle_geodns_explain(struct call *call);
+void routing_handle_traffic_health_check(struct call *call);
 void conflicts_handle_request(struct call *call);
 
 /* ---- conflicts_keyring.c ---- */
@@ -266,7 +272,7 @@ void conflicts_handle_request(struct call *call);
 struct txn;
 /* True if the conflict's store key currently holds a key ring (a set of encryption keys), which
  * restoring the conflict must not overwrite. */
-bool conflict_is_on_active_keyring(struct call *call, const struct region_conflict *c);
+bool conflict_key_currently_holds_keyring(struct call *call, const struct region_conflict *c);
 /* Adds to t a write that saves the encryption keys which would be lost by restoring the conflict's
  * losing write. */
 void conflict_archive_replaced_keyring(struct call *call, const struct region_conflict *c,

@@ -5,7 +5,7 @@
 #include "core/keys/keys.h"
 #include "node/routing/routing_int.h"
 
-static const struct region_table *table_of(const struct regional *x)
+static const struct region_table *table_of(const struct routing_call_state *x)
 {
     return regions_current_table(x->call->node->machine.regions);
 }
@@ -21,7 +21,7 @@ bool call_has_session_token(const struct call *call)
     return call->regional && call->regional->session.n;
 }
 
-bool session_has_newer_region_table(const struct call *call)
+bool session_token_has_newer_region_table(const struct call *call)
 {
     const struct region_table *t = regions_current_table(call->node->machine.regions);
     for (size_t i = 0; call->regional && i < call->regional->session.n; i++)
@@ -30,7 +30,7 @@ bool session_has_newer_region_table(const struct call *call)
     return false;
 }
 
-bool session_reject_if_not_federated(struct call *call)
+bool session_reject_token_if_no_region_table(struct call *call)
 {
     if (!call_has_session_token(call) || regions_current_table(call->node->machine.regions) ||
         !routing_is_authenticated(call))
@@ -45,7 +45,7 @@ bool session_reject_if_not_federated(struct call *call)
 
 /* Returns a mask with the bit of the replication group's index in the region table, or 0 if the
  * group is unknown. The index never changes, because groups are never removed. */
-static uint32_t bit_of(const struct regional *x, uint32_t group)
+static uint32_t bit_of(const struct routing_call_state *x, uint32_t group)
 {
     const struct region_table *t = table_of(x);
     const struct region_group *g = t ? region_group_find(t, group) : NULL;
@@ -53,7 +53,7 @@ static uint32_t bit_of(const struct regional *x, uint32_t group)
 }
 
 /* True if the call accesses the replication group, whether or not this region belongs to it. */
-static bool touches(const struct regional *x, uint32_t group)
+static bool touches(const struct routing_call_state *x, uint32_t group)
 {
     return (x->groups | x->absent) & bit_of(x, group);
 }
@@ -61,13 +61,14 @@ static bool touches(const struct regional *x, uint32_t group)
 /* True while this region is still receiving the keys that existed under a prefix before another
  * region shared it. Session tokens do not cover these keys, because they were written without
  * replication records. */
-static bool awaits_existing_keys(const struct regional *x, struct region_place place)
+static bool awaits_existing_keys(const struct routing_call_state *x,
+                                 struct region_key_placement place)
 {
     const struct regions *r = x->call->node->machine.regions;
     const struct region_table *t = table_of(x);
     for (size_t i = 0; place.may == REGION_ELSEWHERE && i < t->n_rules; i++)
         if (span_equal(t->rules[i].prefix, place.rule))
-            return !regions_get_home(r, &t->rules[i]).open;
+            return !regions_get_home_region_status(r, &t->rules[i]).open;
     return place.may == REGION_JOINING;
 }
 
@@ -75,7 +76,8 @@ static bool awaits_existing_keys(const struct regional *x, struct region_place p
  * We suspect that if the session token comes from a newer region table than ours and has an entry
  * for another group. Waiting for the old group's records would then not guarantee that the client
  * sees its own writes. */
-static bool may_have_changed_group(const struct regional *x, struct region_place place)
+static bool may_have_changed_group(const struct routing_call_state *x,
+                                   struct region_key_placement place)
 {
     const struct region_table *t = table_of(x);
     const struct region_table *next = regions_proposed_table(x->call->node->machine.regions);
@@ -89,10 +91,10 @@ static bool may_have_changed_group(const struct regional *x, struct region_place
 
 /* Records in `x` how the key is replicated: its replication group, and the state of its home
  * region. Returns true if the key is shared between regions. */
-static bool track_one_key(struct regional *x, struct span key)
+static bool track_one_key(struct routing_call_state *x, struct span key)
 {
     const struct machine *m = &x->call->node->machine;
-    struct region_place place = region_get_key_placement(m->regions, key);
+    struct region_key_placement place = region_get_key_placement(m->regions, key);
     if (place.kind == REGION_LOCAL) {
         x->arriving |= region_key_will_be_replicated(m->region, key);
         return false;
@@ -110,7 +112,7 @@ static bool track_one_key(struct regional *x, struct span key)
     return true;
 }
 
-static void track_prefix_in_range(struct regional *x, struct span prefix, struct span key,
+static void track_prefix_in_range(struct routing_call_state *x, struct span prefix, struct span key,
                                   struct span range_end)
 {
     if (span_compare(key, prefix) < 0 &&
@@ -118,7 +120,8 @@ static void track_prefix_in_range(struct regional *x, struct span prefix, struct
         track_one_key(x, prefix);
 }
 
-void session_track_key(struct regional *x, struct span key, struct span range_end)
+void session_record_accessed_key_range(struct routing_call_state *x, struct span key,
+                                       struct span range_end)
 {
     const struct region_table *t = table_of(x);
     if (track_one_key(x, key) && !x->key.len)
@@ -134,42 +137,42 @@ void session_track_key(struct regional *x, struct span key, struct span range_en
             track_prefix_in_range(x, keys_rows[i].prefix, key, range_end);
 }
 
-static void touch_txn(struct regional *x, const struct kv_txn *t)
+static void touch_txn(struct routing_call_state *x, const struct kv_txn *t)
 {
     for (size_t i = 0; i < t->n_success + t->n_failure; i++) {
         const struct kv_op *op = i < t->n_success ? &t->success[i] : &t->failure[i - t->n_success];
         if (op->type == KV_OP_RANGE)
-            session_track_key(x, op->range.key, op->range.range_end);
+            session_record_accessed_key_range(x, op->range.key, op->range.range_end);
         else if (op->type == KV_OP_PUT)
-            session_track_key(x, op->put.key, SPAN_NONE);
+            session_record_accessed_key_range(x, op->put.key, SPAN_NONE);
         else if (op->type == KV_OP_DELETE)
-            session_track_key(x, op->del.key, op->del.range_end);
+            session_record_accessed_key_range(x, op->del.key, op->del.range_end);
         else if (op->type == KV_OP_TXN)
             touch_txn(x, op->txn);
     }
     for (size_t i = 0; i < t->n_compares; i++)
-        session_track_key(x, t->compares[i].key, t->compares[i].range_end);
+        session_record_accessed_key_range(x, t->compares[i].key, t->compares[i].range_end);
 }
 
-void session_track_request_keys(struct regional *x, const struct request *r)
+void session_record_keys_accessed_by_request(struct routing_call_state *x, const struct request *r)
 {
     if (r->type == REQUEST_RANGE)
-        session_track_key(x, r->range.key, r->range.range_end);
+        session_record_accessed_key_range(x, r->range.key, r->range.range_end);
     else if (r->type == REQUEST_PUT)
-        session_track_key(x, r->put.key, SPAN_NONE);
+        session_record_accessed_key_range(x, r->put.key, SPAN_NONE);
     else if (r->type == REQUEST_DELETE)
-        session_track_key(x, r->del.key, r->del.range_end);
+        session_record_accessed_key_range(x, r->del.key, r->del.range_end);
     else if (r->type == REQUEST_TXN)
         touch_txn(x, &r->txn);
     else if (request_changes_users_or_roles(r->type) ||
              (r->type >= REQUEST_USER_GET && r->type <= REQUEST_ROLE_LIST))
-        session_track_key(x, HOME_KEY, SPAN_NONE);
+        session_record_accessed_key_range(x, HOME_KEY, SPAN_NONE);
 }
 
 /* ---- session tokens ---- */
 
 /* True while this region is still receiving its initial copy of a prefix that the call accesses. */
-static bool awaits_copy(const struct regional *x)
+static bool awaits_copy(const struct routing_call_state *x)
 {
     const struct region_table *t = table_of(x);
     for (size_t i = 0; x->incomplete && t && i < t->n_rules; i++)
@@ -179,7 +182,7 @@ static bool awaits_copy(const struct regional *x)
     return false;
 }
 
-static enum err coverage(const struct regional *x)
+static enum err coverage(const struct routing_call_state *x)
 {
     const struct region_state *s = x->call->node->machine.region;
     if (awaits_copy(x))
@@ -188,21 +191,21 @@ static enum err coverage(const struct regional *x)
         const struct session_token *t = &x->session.items[i];
         if (!touches(x, t->group))
             continue;
-        if (!region_in_group(table_of(x), regions_local_name(x->call->node->machine.regions),
-                             t->group))
+        if (!region_is_in_replication_group(
+                table_of(x), regions_local_name(x->call->node->machine.regions), t->group))
             return ERR_REGION_ABSENT;
         if (region_is_catching_up(s, t->group) || (x->reads && x->unopened))
             return ERR_REGION_JOINING;
         for (size_t k = 0; k < t->seen.n; k++)
             if (region_vector_get(region_applied_version_vector(s, t->group),
                                   t->seen.items[k].origin) <
-                region_dependency_record_number(s, t->group, t->seen.items[k]))
+                region_required_record_for_dependency(s, t->group, t->seen.items[k]))
                 return ERR_SESSION_NOT_READY;
     }
     return ERR_OK;
 }
 
-bool session_is_caught_up(struct regional *x)
+bool session_is_caught_up(struct routing_call_state *x)
 {
     enum err e = cluster_can_serve_reads(x->call->node) ? coverage(x) : ERR_UNHEALTHY;
     return e == ERR_OK || e == ERR_REGION_ABSENT;
@@ -211,7 +214,7 @@ bool session_is_caught_up(struct regional *x)
 /* Returns how many records in the client's session token were lost together with the region that
  * wrote them. Also removes them from the token, so that the client is told of the loss only
  * once. */
-static uint64_t drop_lost(struct regional *x)
+static uint64_t drop_lost(struct routing_call_state *x)
 {
     uint64_t all = 0;
     for (size_t i = 0; i < x->session.n; i++) {
@@ -235,13 +238,14 @@ static int64_t own_staleness_ms(const struct node *n, uint32_t group)
 {
     bool incomplete = region_is_on_standby(n) ||
                       regions_writer_id_change_reason(n->machine.regions) ||
-                      regions_is_joining(n->machine.regions, group);
+                      regions_local_region_is_joining_group(n->machine.regions, group);
     return incomplete ? REGION_NEVER_MS : 0;
 }
 
 /* Returns the staleness of the stalest region in the replication groups that the call accesses, and
  * sets *worst to its name. If `only` names a region, the other remote regions are ignored. */
-static int64_t staleness_ms(const struct regional *x, struct span only, struct span *worst)
+static int64_t staleness_ms(const struct routing_call_state *x, struct span only,
+                            struct span *worst)
 {
     const struct region_table *t = table_of(x);
     const struct node *n = x->call->node;
@@ -263,20 +267,20 @@ static int64_t staleness_ms(const struct regional *x, struct span only, struct s
 /* True if the read asks for bounded staleness or home consistency, but this region was removed from
  * the federation and its copy of the keys is no longer updated. A region that is still in the
  * federation and does not store the keys has no such copy. */
-static bool has_abandoned_copy(const struct regional *x, bool bounded)
+static bool has_abandoned_copy(const struct routing_call_state *x, bool bounded)
 {
     return x->absent && (bounded || session_consistency_level(x->call) == CONSISTENCY_HOME) &&
-           regions_removal_reason(x->call->node->machine.regions);
+           regions_local_region_removal_reason(x->call->node->machine.regions);
 }
 
-static bool misses_home(const struct regional *x)
+static bool misses_home(const struct routing_call_state *x)
 {
     return x->reads && x->homed_elsewhere && session_consistency_level(x->call) == CONSISTENCY_HOME;
 }
 
 /* True if this region is the home of the call's keys but does not hold its home lease
  * (home_lease.c). Another region may then have become their home. */
-static bool home_is_fenced(const struct regional *x)
+static bool home_is_fenced(const struct routing_call_state *x)
 {
     return x->homed_here && region_home_lease_state(x->call->node) != REGION_LEASE_HELD;
 }
@@ -284,7 +288,7 @@ static bool home_is_fenced(const struct regional *x)
 /* Rejects a read and returns true if this cluster cannot know whether its data is fresh. A cluster
  * on standby rejects reads with bounded staleness or home consistency. A home region that has lost
  * its lease rejects reads with home consistency. */
-static bool reject_without_authority(struct regional *x, bool bounded)
+static bool reject_without_authority(struct routing_call_state *x, bool bounded)
 {
     bool home = x->reads && session_consistency_level(x->call) == CONSISTENCY_HOME;
     if (x->groups && (home || bounded) &&
@@ -296,7 +300,7 @@ static bool reject_without_authority(struct regional *x, bool bounded)
     return true;
 }
 
-bool session_check_freshness(struct regional *x)
+bool session_check_freshness(struct routing_call_state *x)
 {
     struct call *call = x->call;
     struct span worst = SPAN_NONE;
@@ -335,7 +339,7 @@ static struct session_token current_token(const struct machine *m, uint32_t grou
                                    region_visible_version_vector(m->region, group, arena) };
 }
 
-static struct span token_of(struct regional *x)
+static struct span token_of(struct routing_call_state *x)
 {
     const struct region_table *t = table_of(x);
     struct arena *arena = &x->call->arena;
@@ -348,10 +352,10 @@ static struct span token_of(struct regional *x)
     return session_encode_tokens(&x->session, arena);
 }
 
-struct span session_token_for_push(struct node *n)
+struct span session_token_for_push_messages(struct node *n)
 {
     struct federation *f = n->state.federation;
-    struct region_place place = region_get_key_placement(n->machine.regions, HOME_KEY);
+    struct region_key_placement place = region_get_key_placement(n->machine.regions, HOME_KEY);
     if (place.kind == REGION_LOCAL || place.may == REGION_ABSENT)
         return SPAN_NONE;
     if (f->push_token_revision != kv_revision(n->machine.kv)) {
@@ -369,7 +373,7 @@ struct span session_token_for_push(struct node *n)
 
 size_t session_build_headers(struct call *call, struct http_header *out)
 {
-    struct regional *x = call->regional;
+    struct routing_call_state *x = call->regional;
     const struct regions *regions = call->node->machine.regions;
     struct span region = x->answerer.len ? x->answerer : regions_local_name(regions),
                 worst = SPAN_NONE;

@@ -8,9 +8,9 @@ static void write_region(struct jsonw *w, const struct regions *regions,
                          const struct region_overview *r)
 {
     const struct region_table *t = regions_current_table(regions);
-    if (region_find(t, r->name) < 0 && regions_proposed_table(regions))
+    if (region_find_index_by_name(t, r->name) < 0 && regions_proposed_table(regions))
         t = regions_proposed_table(regions);
-    int at = region_find(t, r->name);
+    int at = region_find_index_by_name(t, r->name);
     jsonw_object(w);
     jsonw_put_text(w, "name", r->name);
     jsonw_put_bool(w, "self", r->self);
@@ -36,16 +36,16 @@ static void write_region(struct jsonw *w, const struct regions *regions,
 }
 
 static void write_prefix(struct jsonw *w, const struct regions *regions,
-                         const struct region_rule *rule)
+                         const struct region_prefix_rule *rule)
 {
     const struct region_table *t = regions_current_table(regions);
-    struct region_home home = regions_get_home(regions, rule);
+    struct region_home_status home = regions_get_home_region_status(regions, rule);
     uint8_t may = region_get_key_placement(regions, rule->prefix).may;
     jsonw_object(w);
     jsonw_put_text(w, "prefix", rule->prefix);
     jsonw_put_text(w, "policy",
                    rule->kind == REGION_HOME ? SPAN("home")
-                                             : span_text(region_type_name(rule->type)));
+                                             : span_text(region_merge_policy_name(rule->type)));
     if (rule->type == REGION_TYPE_SIBLINGS)
         jsonw_put_bool(w, "webhook", rule->webhook.len > 0);
     jsonw_put_number(w, "group", rule->group);
@@ -58,7 +58,7 @@ static void write_prefix(struct jsonw *w, const struct regions *regions,
         jsonw_put_text(w, "moving_to", home.handed);
     jsonw_put_array(w, "regions");
     for (size_t i = 0; i < t->n_regions; i++)
-        if (region_in_group(t, t->regions[i].name, rule->group))
+        if (region_is_in_replication_group(t, t->regions[i].name, rule->group))
             jsonw_text(w, t->regions[i].name);
     jsonw_array_end(w);
     jsonw_object_end(w);
@@ -102,7 +102,7 @@ void regions_respond_status(struct call *call)
         regions_current_table(m->regions) ? regions_current_table(m->regions) : &none;
     struct span conflicts = keys_prefix(KEYS_CONFLICT);
     struct region_status s = { 0 };
-    struct json_answer a;
+    struct json_response a;
     if (t->epoch)
         region_status(call->node, &call->arena, &s);
     struct jsonw *w = json_response_begin(call, &a);
@@ -135,7 +135,7 @@ void regions_respond_status(struct call *call)
 struct inquiry {
     struct work work;
     struct call *call;
-    struct region_inquiry *running;
+    struct unreplicated_writes_query *running;
 };
 
 static void write_exposed(struct jsonw *w, const struct region_exposed_write *x)
@@ -160,7 +160,7 @@ static void write_sole_prefixes(struct jsonw *w, const struct region_table *t, s
 {
     jsonw_put_array(w, "sole_prefixes");
     for (size_t i = 0; t && i < t->n_rules; i++)
-        if (region_in_group(t, region, t->rules[i].group) &&
+        if (region_is_in_replication_group(t, region, t->rules[i].group) &&
             __builtin_popcount(region_group_find(t, t->rules[i].group)->regions) == 1)
             jsonw_text(w, t->rules[i].prefix);
     jsonw_array_end(w);
@@ -170,8 +170,8 @@ static void on_exposure_result(void *context, const struct region_exposure *x)
 {
     struct inquiry *q = context;
     const struct machine *m = &q->call->node->machine;
-    struct json_answer a;
-    work_pop(q->call, &q->work);
+    struct json_response a;
+    call_pop_work_item(q->call, &q->work);
     if (x->err != ERR_OK) {
         call_end(q->call, x->err);
         return;
@@ -200,7 +200,7 @@ static void on_exposure_result(void *context, const struct region_exposure *x)
 
 static void on_call_gone(struct call *call)
 {
-    region_cancel_unreplicated_query(call->node, ((struct inquiry *)call->work)->running);
+    unreplicated_writes_query_cancel(call->node, ((struct inquiry *)call->work)->running);
 }
 
 static const struct work_ops inquiring = { .gone = on_call_gone };
@@ -210,7 +210,7 @@ void regions_respond_data_loss_preview(struct call *call)
     const struct region_rest_request *a = call->rest->regions;
     struct inquiry *q = ARENA_NEW(&call->arena, struct inquiry);
     q->call = call;
-    q->running = region_find_unreplicated_writes(call->node, a->name, (size_t)a->limit,
+    q->running = unreplicated_writes_query_start(call->node, a->name, (size_t)a->limit,
                                                  on_exposure_result, q);
-    work_push(call, &q->work, &inquiring);
+    call_push_work_item(call, &q->work, &inquiring);
 }

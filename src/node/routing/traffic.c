@@ -13,10 +13,10 @@ static enum err may_read(struct call *call, struct span service)
     /* The key ends in "SERVICE//", because its host and ID are empty. Drop one slash to get the
      * prefix of all the service's instances. */
     key.len--;
-    return call_authorize(call, call_prefix_resource(CALL_READ, key, &call->arena));
+    return call_authorize(call, call_acl_resource_for_prefix(CALL_READ, key, &call->arena));
 }
 
-void traffic_handle_geodns_explain(struct call *call)
+void routing_handle_geodns_explain(struct call *call)
 {
     static const char *const reasons[] = {
         [CATALOG_FIT] = "serving",
@@ -33,7 +33,7 @@ void traffic_handle_geodns_explain(struct call *call)
                                          SPAN_NONE };
     enum err e = ask->service.len ? may_read(call, ask->service) : ERR_OK;
     uint8_t address[16];
-    struct json_answer a;
+    struct json_response a;
     if (!map || !geo_parse_address(ask->address, address)) {
         call_refuse_http(call, map ? ERR_BAD_REQUEST : ERR_NOT_FOUND,
                          map ? "address must be an IP address" : "this member has no geo-map");
@@ -44,7 +44,7 @@ void traffic_handle_geodns_explain(struct call *call)
         return;
     }
     struct geo_answer found = geo_find_regions(map, address);
-    struct catalog_choice best = catalog_choose_region(&wish, found.regions, found.n);
+    struct catalog_region_choice best = catalog_choose_region(&wish, found.regions, found.n);
     struct jsonw *w = json_response_begin(call, &a);
     jsonw_put_text(w, "region", best.fit < CATALOG_FIT_EMPTY ? best.region : SPAN_NONE);
     jsonw_put_number(w, "line", geo_find_map_line_number(map, address));
@@ -61,10 +61,10 @@ void traffic_handle_geodns_explain(struct call *call)
     json_response_send(call, &a);
 }
 
-void traffic_handle_health_check(struct call *call)
+void routing_handle_traffic_health_check(struct call *call)
 {
     const struct catalog_regions *regions = registry_remote_catalogs(call->node);
-    struct json_answer a;
+    struct json_response a;
     if (!regions || regions->avoided || !replica_leader_id(call->node) ||
         call->node->state.stopping) {
         call_refuse_http(call, ERR_UNHEALTHY, "this member should get no traffic");

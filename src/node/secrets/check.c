@@ -49,7 +49,7 @@ const char *seal_verify_join_info(struct node *n, struct span description)
     return config.type == SECRET_SEAL_SHAMIR ? NULL : try_key_service(n, &config);
 }
 
-bool seal_awaits_key_service(struct node *n)
+bool seal_is_waiting_for_transit_or_kms(struct node *n)
 {
     struct secret_seal config;
     return !seal_is_unsealed(n) && seal_read_config(n, &config) == ERR_OK &&

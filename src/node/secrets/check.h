@@ -11,7 +11,7 @@ struct span seal_encode_join_info(struct node *n);
  * reason for a failure, or NULL. May block on a transit server or KMS. */
 const char *seal_verify_join_info(struct node *n, struct span description);
 /* True if the node is sealed, and is trying to get the key from a transit server or a KMS. */
-bool seal_awaits_key_service(struct node *n);
+bool seal_is_waiting_for_transit_or_kms(struct node *n);
 
 /* True if the namespace has encrypted secrets, but its encryption keys are missing. */
 bool secrets_namespace_lacks_keyring(struct node *n, struct span name);

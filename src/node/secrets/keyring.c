@@ -58,7 +58,7 @@ static bool was_deleted(const struct kv_range_result *deletions, const struct se
 
 /* Removes the versions of deleted transit keys from `kept`, the key rings read from the archive.
  * They can be there if another region's archived copy arrived after the key was deleted. */
-static void drop_deleted(struct node *n, struct span at, struct kept_rings *kept)
+static void drop_deleted(struct node *n, struct span at, struct archived_keyrings *kept)
 {
     struct kv_range_result deletions =
         entries_below(n, keyring_entry_key_prefix(KEYRING_DELETED, at, &n->turn), 0);
@@ -75,9 +75,9 @@ static void drop_deleted(struct node *n, struct span at, struct kept_rings *kept
     kept->n = rings;
 }
 
-struct kept_rings key_archive_read(struct node *n, struct span at)
+struct archived_keyrings key_archive_read(struct node *n, struct span at)
 {
-    struct kept_rings out = { 0 };
+    struct archived_keyrings out = { 0 };
     if (!n->machine.regions && !has_inherited_keys(n))
         return out;
     const struct kv_range_result found[] = {
@@ -118,7 +118,7 @@ static bool open_with(struct node *n, const struct seal_keys *all, enum secret_p
 static struct seal_keys all_seal_keys(struct node *n, const uint8_t *only)
 {
     const struct seal *s = seal_of(n);
-    struct kept_rings older = key_archive_read(n, SPAN(SECRET_SEAL_CONFIG));
+    struct archived_keyrings older = key_archive_read(n, SPAN(SECRET_SEAL_CONFIG));
     struct seal_keys all = { 0 };
     all.items = arena_zero(&n->turn, (SEAL_KEYS + older.n) * sizeof(*all.items));
     for (size_t i = 0; i < s->n_keys; i++) {
@@ -142,7 +142,7 @@ static struct seal_keys all_seal_keys(struct node *n, const uint8_t *only)
 
 enum err key_archive_find_root_key(struct node *n, const uint8_t *id, uint8_t root[CIPHER_KEY])
 {
-    struct kept_rings kept = key_archive_read(n, SPAN(SECRET_SEAL));
+    struct archived_keyrings kept = key_archive_read(n, SPAN(SECRET_SEAL));
     struct seal_keys seals = all_seal_keys(n, NULL);
     bool found = false;
     for (const struct secret_keys *r = kept.items; !found && kept.n; r++, kept.n--)
@@ -180,7 +180,7 @@ static bool has_root(const struct secret_keys *ring, const struct seal_keys *sea
     return false;
 }
 
-static bool is_reachable(const struct kept_rings *kept, const struct seal_keys *seals,
+static bool is_reachable(const struct archived_keyrings *kept, const struct seal_keys *seals,
                          const struct secret_key *root)
 {
     bool found = has_seal(seals, root->by);
@@ -193,7 +193,7 @@ bool key_archive_needs_losing_seal_key(struct node *n, const uint8_t *id)
 {
     struct secret_keys roots;
     bool missing = false, helps = !id;
-    struct kept_rings kept = key_archive_read(n, SPAN(SECRET_SEAL));
+    struct archived_keyrings kept = key_archive_read(n, SPAN(SECRET_SEAL));
     if (!kept.n || !seal_is_unsealed(n) || seal_read_ring(n, SPAN(SECRET_SEAL), &roots) != ERR_OK ||
         !roots.n)
         return false;
@@ -203,7 +203,7 @@ bool key_archive_needs_losing_seal_key(struct node *n, const uint8_t *id)
             missing = missing || (!is_reachable(&kept, &seals, k) && !has_root(&roots, &seals, k));
             helps = helps || memcmp(k->by, id, CIPHER_ID) == 0;
         }
-    struct kept_rings older = key_archive_read(n, SPAN(SECRET_SEAL_CONFIG));
+    struct archived_keyrings older = key_archive_read(n, SPAN(SECRET_SEAL_CONFIG));
     for (size_t i = 0; !helps && i < older.n; i++)
         helps = memcmp(older.items[i].items[0].by, id, CIPHER_ID) == 0;
     helps = helps && !(id && has_seal(&seals, id));
@@ -299,7 +299,7 @@ void key_archive_record_deletion(struct node *n, struct txn *t, struct span at)
     if (!regions_get_key_failover_epoch(n->machine.regions, at) ||
         seal_read_ring(n, at, &ring) != ERR_OK || !ring.n)
         return;
-    struct kept_rings kept = key_archive_read(n, at);
+    struct archived_keyrings kept = key_archive_read(n, at);
     buf_open(&b, t->arena->alloc);
     for (size_t i = 0; i <= kept.n; i++) {
         const struct secret_keys *keys = i < kept.n ? &kept.items[i] : &ring;

@@ -62,14 +62,14 @@ enum err secrets_decrypt_ca_key(struct node *n, struct span bound, struct span b
     if (e == ERR_OK ||
         (seal_read_ring(n, ring.at, &keys) == ERR_OK && try_keys(n, &keys, bound, box, out)))
         return ERR_OK;
-    struct kept_rings kept = key_archive_read(n, ring.at);
+    struct archived_keyrings kept = key_archive_read(n, ring.at);
     for (size_t i = 0; i < kept.n; i++)
         if (try_keys(n, &kept.items[i], bound, box, out))
             return ERR_OK;
     return e;
 }
 
-enum seal_source seal_copy_file_key(struct node *n, uint8_t key[CIPHER_KEY])
+enum seal_source seal_get_source_and_copy_file_key(struct node *n, uint8_t key[CIPHER_KEY])
 {
     const struct seal *s = seal_of(n);
     struct secret_seal config;

@@ -9,9 +9,9 @@
  *
  * Older keys are deleted after a full pass has found nothing that uses them. No new use can appear
  * behind the pass: a write of a new version is conditional on the namespace's keys
- * (region_write_record), and any other write keeps the wrapped keys of the record it read. Another
- * region may still hold or deliver such a use, so with regions the deleted keys are kept
- * (core/secret/keyring.h). */
+ * (region_write_replication_record), and any other write keeps the wrapped keys of the record it
+ * read. Another region may still hold or deliver such a use, so with regions the deleted keys are
+ * kept (core/secret/keyring.h). */
 #include "base/format.h"
 #include "core/region/region.h"
 #include "core/region/table.h"
@@ -163,7 +163,7 @@ static struct span rewrap_author(struct node *n, const struct kv_version *v, str
 {
     const struct machine *m = &n->machine;
     struct span user = kv_author(m->kv, v), prefix = ARENA_JOIN(&n->turn, server, SPAN(" for "));
-    struct region_entry e = region_get_key_entry(m->region, kv_key(v));
+    struct region_key_metadata e = region_get_key_replication_metadata(m->region, kv_key(v));
     if (!e.number || span_equal(user, server))
         return server;
     uint32_t group = region_get_key_placement(m->regions, kv_key(v)).group;

@@ -161,7 +161,8 @@ enum err ring_decrypt(struct node *n, const struct ring *r, int64_t number, stru
     uint8_t key[CIPHER_KEY];
     enum err e = ring_get_key(n, r, &number, key);
     bool opened = e == ERR_OK && cipher_open(key, aad, box, out);
-    struct kept_rings kept = opened ? (struct kept_rings){ 0 } : key_archive_read(n, r->at);
+    struct archived_keyrings kept =
+        opened ? (struct archived_keyrings){ 0 } : key_archive_read(n, r->at);
     for (size_t i = 0; i < kept.n && !opened; i++) {
         const struct secret_key *k = find_key(&kept.items[i], number);
         opened = k && open_key(n, r, k, key) == ERR_OK && cipher_open(key, aad, box, out);

@@ -7,8 +7,11 @@
 /* The root keys are checked too, because seal_commit_change may write as the node. */
 enum err seal_authorize_change(struct call *call)
 {
-    enum err e = call_authorize(call, call_key_resource(CALL_PUT, SPAN(SECRET_SEAL_CONFIG)));
-    return e == ERR_OK ? call_authorize(call, call_key_resource(CALL_PUT, SPAN(SECRET_SEAL))) : e;
+    enum err e =
+        call_authorize(call, call_acl_resource_for_key(CALL_PUT, SPAN(SECRET_SEAL_CONFIG)));
+    return e == ERR_OK
+               ? call_authorize(call, call_acl_resource_for_key(CALL_PUT, SPAN(SECRET_SEAL)))
+               : e;
 }
 
 static enum err migrate_to_file(struct call *call, const char **detail)
@@ -126,7 +129,7 @@ void seal_on_key_encrypted(struct call *call, struct seal_job *j)
     if (!call)
         return;
     j->call = NULL;
-    work_pop(call, &j->work);
+    call_pop_work_item(call, &j->work);
     enum err e = j->err == ERR_OK ? put_seal(call, j) : ERR_TRANSIT;
     if (e != ERR_OK)
         secrets_refuse(call, e, e == ERR_TRANSIT ? j->why : NULL);

@@ -81,7 +81,8 @@ static enum err unwrap(struct seal_job *j, struct buf *text, struct buf *key)
     buf_reset(text);
     buf_text(text, j->sealed);
     enum err e = run_command(j, "unwrap", text);
-    if (e == ERR_OK && (!base64_decode_any(buf_all(text), key) || key->len != CIPHER_KEY))
+    if (e == ERR_OK &&
+        (!base64_decode_standard_or_url(buf_all(text), key) || key->len != CIPHER_KEY))
         return fail(j, "unwrap", "it must print the 32 bytes of the key in base64");
     return e;
 }

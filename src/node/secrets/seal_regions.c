@@ -87,7 +87,7 @@ void seal_replicate_existing_config(struct node *n)
 
 static bool all_regions_have(const struct node *n, struct span key)
 {
-    struct region_entry e = region_get_key_entry(n->machine.region, key);
+    struct region_key_metadata e = region_get_key_replication_metadata(n->machine.region, key);
     uint32_t group = region_get_key_placement(n->machine.regions, key).group;
     return regions_current_table(n->machine.regions)->n_regions == 1 ||
            e.number <=
@@ -122,7 +122,8 @@ bool seal_check_regions_allow_change(struct call *call, unsigned *polls)
     bool rotates = a->verb == SECRET_ROTATE_ROOT;
     if (!secrets_cluster_is_federated(n) || a->verb == SECRET_REWRAP)
         return true;
-    struct region_place place = region_get_key_placement(n->machine.regions, SPAN(SECRET_SEAL));
+    struct region_key_placement place =
+        region_get_key_placement(n->machine.regions, SPAN(SECRET_SEAL));
     if (!rotates && place.may == REGION_ELSEWHERE)
         secrets_refuse(call, ERR_REGION_ELSEWHERE,
                        arena_format(&call->arena,
@@ -146,7 +147,7 @@ bool seal_check_regions_allow_change(struct call *call, unsigned *polls)
 
 /* ---- giving a new cluster the seal of the regions that it will join ---- */
 
-enum err seal_export(struct node *n, struct span *out, const char **detail)
+enum err seal_export_settings(struct node *n, struct span *out, const char **detail)
 {
     const struct kv_version *v = seal_find_config(n);
     struct buf b;
@@ -184,7 +185,7 @@ enum err seal_import(struct call *call, struct span text, const char **detail)
     struct secret_seal config;
     struct buf b;
     buf_open(&b, &n->alloc);
-    bool decoded = base64_decode_any(text, &b);
+    bool decoded = base64_decode_standard_or_url(text, &b);
     if (secret_seal_read(arena_take(&n->turn, &b), &config) != ERR_OK || !decoded) {
         *detail = "config must be the text that confman seal export prints";
         return ERR_BAD_REQUEST;

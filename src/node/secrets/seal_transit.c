@@ -424,7 +424,7 @@ enum err transit_encrypt_seal_key(struct call *call, enum secret_seal_type type,
     memcpy(j->key, key, CIPHER_KEY);
     j->call = call;
     j->type = type;
-    work_push(call, &j->work, &seal_work);
+    call_push_work_item(call, &j->work, &seal_work);
     start_job(n, j, SEAL_ENCRYPT_KEY);
     return ERR_OK;
 }

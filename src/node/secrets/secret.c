@@ -158,7 +158,7 @@ static enum err read_newest(struct call *call, const struct secret_ask *ask,
     struct node *n = call->node;
     struct secret *s = ARENA_NEW(&n->turn, struct secret);
     struct span key = secret_store_key(ask->name_space, ask->path, &n->turn);
-    enum err e = call_authorize(call, call_key_resource(CALL_READ, key));
+    enum err e = call_authorize(call, call_acl_resource_for_key(CALL_READ, key));
     const struct kv_version *v = secrets_store_get(n, key);
     struct secret_settings settings;
     if (e == ERR_OK)
@@ -495,7 +495,7 @@ static void copy_seal(struct call *call, struct secret_work *w)
     w->step = STEP_WRITE;
     if (e == ERR_OK)
         e = a->verb == SECRET_IMPORT ? seal_import(call, a->data, &detail)
-                                     : seal_export(call->node, &out.data, &detail);
+                                     : seal_export_settings(call->node, &out.data, &detail);
     if (e != ERR_OK)
         secrets_refuse(call, e, detail);
     else if (a->verb == SECRET_EXPORT)
@@ -689,8 +689,8 @@ static void submit_write(struct call *call)
     struct span key = call->rest->request.range.key;
     struct call_request *request = ARENA_NEW(&call->arena, struct call_request);
     struct call_resource *resources = ARENA_ARRAY(&call->arena, struct call_resource, 2);
-    resources[0] = call_key_resource(CALL_READ, key);
-    resources[1] = call_key_resource(verb == SECRET_REMOVE ? CALL_DELETE : CALL_PUT, key);
+    resources[0] = call_acl_resource_for_key(CALL_READ, key);
+    resources[1] = call_acl_resource_for_key(verb == SECRET_REMOVE ? CALL_DELETE : CALL_PUT, key);
     *request = (struct call_request){ .ops = &write_ops,
                                       .resources = resources,
                                       .n_resources = 2,

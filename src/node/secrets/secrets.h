@@ -51,9 +51,9 @@ enum seal_source {
 };
 /* Returns the source of the seal key. If that is SEAL_SOURCE_FILE, also copies the seal key to
  * `key`, so that it can be sent to a joining member. This member must be unsealed. */
-enum seal_source seal_copy_file_key(struct node *n, uint8_t key[CIPHER_KEY]);
+enum seal_source seal_get_source_and_copy_file_key(struct node *n, uint8_t key[CIPHER_KEY]);
 /* Returns the seal's settings for a new region, or ERR_SEAL_KIND if the seal is a key file. */
-enum err seal_export(struct node *n, struct span *out, const char **detail) MUST_CHECK;
+enum err seal_export_settings(struct node *n, struct span *out, const char **detail) MUST_CHECK;
 
 /* Creates the key that encrypts the mesh CA's private keys, if it is missing. Returns true if it
  * has started a write for that; the caller must call again once the write is applied. Otherwise
@@ -115,11 +115,11 @@ enum err secrets_encrypt_version(struct node *n, const struct secret_ask *a, str
 
 /* ---- keyring.c: the keys that regions keep after they have left their ring ---- */
 
-struct kept_rings {
+struct archived_keyrings {
     struct secret_keys *items; /* in the per-iteration arena */
     size_t n;
 };
-struct kept_rings key_archive_read(struct node *n, struct span at);
+struct archived_keyrings key_archive_read(struct node *n, struct span at);
 /* Adds to `t` a write that copies these encryption keys of the key ring `at` to the key archive,
  * where another region's write cannot overwrite them (core/secret/keyring.h). Does nothing if the
  * cluster is not a region. */
@@ -141,18 +141,19 @@ enum { SECRETS_WHY_MAX = 800 };
  * (SECRETS_WHY_MAX bytes) then has a message. */
 enum err secrets_unseal_backup(struct node *n, struct span shares, char *why) MUST_CHECK;
 
-struct secrets_tally {
+struct secrets_verify_counts {
     size_t opened, failed;
-    void (*on_failure)(struct secrets_tally *tally, struct span store_key);
+    void (*on_failure)(struct secrets_verify_counts *tally, struct span store_key);
 };
 /* Decrypts every ciphertext in one record, and adds their number to *opened. `name` is the record's
  * store key without the prefix. */
 typedef bool secrets_verifier(struct node *n, struct span name, struct span value, size_t *opened);
-void secrets_verify_prefix(struct node *n, struct span prefix, secrets_verifier *verify,
-                           struct secrets_tally *tally);
-void secrets_verify_key_rings(struct node *n, struct secrets_tally *tally);
-void secrets_verify_versions(struct node *n, struct secrets_tally *tally);
-void secrets_verify_transit_keys(struct node *n, struct secrets_tally *tally);
+void secrets_verify_records_under_prefix(struct node *n, struct span prefix,
+                                         secrets_verifier *verify,
+                                         struct secrets_verify_counts *tally);
+void secrets_verify_key_rings(struct node *n, struct secrets_verify_counts *tally);
+void secrets_verify_versions(struct node *n, struct secrets_verify_counts *tally);
+void secrets_verify_transit_keys(struct node *n, struct secrets_verify_counts *tally);
 
 /* ---- requests of another protocol than REST ---- */
 

@@ -345,7 +345,7 @@ static bool read_share(struct node *n, struct span text, uint8_t out[SECRET_SHAR
         buf_room(&b, SECRET_SHARE_BYTES);
         b.len = SECRET_SHARE_BYTES;
     }
-    bool good = is_hex ? hex_decode(text, b.data) : base64_decode_any(text, &b);
+    bool good = is_hex ? hex_decode(text, b.data) : base64_decode_standard_or_url(text, &b);
     good = good && b.len == SECRET_SHARE_BYTES && b.data[SECRET_KEY_BYTES] != 0;
     if (good)
         memcpy(out, b.data, SECRET_SHARE_BYTES);

@@ -72,8 +72,9 @@ enum err secrets_unseal_backup(struct node *n, struct span shares, char *why)
 
 /* ---- decrypting ---- */
 
-void secrets_verify_prefix(struct node *n, struct span prefix, secrets_verifier *verify,
-                           struct secrets_tally *tally)
+void secrets_verify_records_under_prefix(struct node *n, struct span prefix,
+                                         secrets_verifier *verify,
+                                         struct secrets_verify_counts *tally)
 {
     struct kv_page page = { 0 };
     struct buf from;
@@ -122,7 +123,8 @@ static bool verify_ring(struct node *n, const char *prefix, enum secret_purpose 
     struct secret_keys current;
     if (secret_keys_read(value, &n->turn, &current) != ERR_OK)
         return false;
-    struct kept_rings kept = key_archive_read(n, ARENA_JOIN(&n->turn, span_text(prefix), name));
+    struct archived_keyrings kept =
+        key_archive_read(n, ARENA_JOIN(&n->turn, span_text(prefix), name));
     for (size_t i = 0; i <= kept.n; i++) {
         const struct secret_keys *keys = i < kept.n ? &kept.items[i] : &current;
         for (size_t k = 0; k < keys->n; k++, ++*opened)
@@ -176,20 +178,20 @@ static bool verify_secret(struct node *n, struct span name, struct span value, s
     return verify_new_versions(n, name, value, NULL, opened);
 }
 
-void secrets_verify_key_rings(struct node *n, struct secrets_tally *tally)
+void secrets_verify_key_rings(struct node *n, struct secrets_verify_counts *tally)
 {
-    secrets_verify_prefix(n, SPAN(SECRET_SEAL "/"), verify_namespace, tally);
-    secrets_verify_prefix(n, SPAN(SECRET_MESH), verify_lockbox, tally);
+    secrets_verify_records_under_prefix(n, SPAN(SECRET_SEAL "/"), verify_namespace, tally);
+    secrets_verify_records_under_prefix(n, SPAN(SECRET_MESH), verify_lockbox, tally);
 }
 
-void secrets_verify_versions(struct node *n, struct secrets_tally *tally)
+void secrets_verify_versions(struct node *n, struct secrets_verify_counts *tally)
 {
-    secrets_verify_prefix(n, SPAN(SECRET_ROOT), verify_secret, tally);
+    secrets_verify_records_under_prefix(n, SPAN(SECRET_ROOT), verify_secret, tally);
 }
 
-void secrets_verify_transit_keys(struct node *n, struct secrets_tally *tally)
+void secrets_verify_transit_keys(struct node *n, struct secrets_verify_counts *tally)
 {
-    secrets_verify_prefix(n, SPAN(SECRET_TRANSIT), verify_transit, tally);
+    secrets_verify_records_under_prefix(n, SPAN(SECRET_TRANSIT), verify_transit, tally);
 }
 
 /* ---- a record that is about to be written ---- */

@@ -198,7 +198,7 @@ static void isolate_if_joined_copy(struct params *p)
 {
     char why[SLOG_WHY_MAX];
     p->n_warnings = 0; /* these have been logged */
-    if (!test_copy_isolate_joined_member(p))
+    if (!member_isolate_if_cluster_is_test_copy(p))
         return;
     CHECK(slog_open(p->log_format, p->log_outputs, why)); /* opens no file */
     log_setting_warnings(p);

@@ -41,7 +41,7 @@ static bool server_on_iteration(struct node *n)
     if (n->machine.applied_index >= replica_last_index_at_startup(n))
         slabs_stop_prefaulting(&n->state.server->slabs);
     ready_announce_once(n);
-    replica_flush(n);
+    replica_flush_peer_frames_and_wake_loop(n);
     return conn_last_flush_sent_output(n) && streams_have_lagging_watchers(n);
 }
 
@@ -134,9 +134,9 @@ static const struct hooks hooks = {
     .vault_record_user_roles = vault_record_user_roles,
     .secret_lend = secrets_read_for_reference,
     .secret_for_stream = secrets_read_for_stream,
-    .provided_for_stream = provider_read_secret_nonblocking,
-    .provides = provider_is_configured,
-    .provided = provider_resolve_reference,
+    .provided_for_stream = secret_provider_read_nonblocking,
+    .provides = secret_provider_is_configured,
+    .provided = secret_provider_resolve_reference,
     .watch_open = watch_stream_open,
     .watch_request = watch_stream_handle_request,
     .watch_asked = watch_stream_has_request,
@@ -148,7 +148,7 @@ static const struct hooks hooks = {
     .certificate_end_ms = listen_certificate_expiry_ms,
     .mesh_append_service_settings = mesh_append_service_settings,
     .registered = mesh_is_service_registered,
-    .plan_service_changes = services_plan_txn_changes,
+    .plan_service_changes = services_add_registry_changes_to_txn,
     .stream_admit = subscription_check_stream_rate,
 };
 

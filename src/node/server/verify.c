@@ -19,7 +19,7 @@ enum { FAILURES_SHOWN = 20, SHARE_FILE_BYTES_MAX = 16384 };
 
 static const struct {
     const char *name;
-    void (*verify)(struct node *n, struct secrets_tally *tally);
+    void (*verify)(struct node *n, struct secrets_verify_counts *tally);
 } kinds[] = { { "encryption_keys", secrets_verify_key_rings },
               { "secret_versions", secrets_verify_versions },
               { "transit_keys", secrets_verify_transit_keys },
@@ -33,7 +33,7 @@ static int fail(int status, const char *file, const char *why)
     return status;
 }
 
-static void print_failure(struct secrets_tally *tally, struct span key)
+static void print_failure(struct secrets_verify_counts *tally, struct span key)
 {
     if (++tally->failed <= FAILURES_SHOWN)
         fprintf(stderr, "cannot be decrypted: %.*s\n", SPAN_ARG(key));
@@ -42,7 +42,7 @@ static void print_failure(struct secrets_tally *tally, struct span key)
 static int verify_secrets(struct node *n, const char *file, struct span shares)
 {
     char why[SECRETS_WHY_MAX], text[SECRETS_WHY_MAX + 80];
-    struct secrets_tally tally = { .on_failure = print_failure };
+    struct secrets_verify_counts tally = { .on_failure = print_failure };
     enum err e = secrets_unseal_backup(n, shares, why);
     if (e != ERR_OK) {
         snprintf(text, sizeof(text), "restores, but its secrets were not verified: %s", why);

@@ -43,7 +43,7 @@ static struct span find_effective_key(struct config_poll *p, struct span name, s
     struct rollout_view rollouts = rollouts_of(p);
     for (size_t i = 0; i < p->n_levels; i++) {
         struct span key = config_build_store_key(arena, p->levels[i], name);
-        if (rollout_select_version(&rollouts, key, kv_get(kv, key, 0)))
+        if (rollout_select_key_version_for_client(&rollouts, key, kv_get(kv, key, 0)))
             return key;
     }
     return config_build_store_key(arena, p->environment, name);
@@ -55,7 +55,7 @@ static bool may_read_config(void *context, struct span name)
     struct arena scratch;
     arena_open_small(&scratch, p->arena.alloc);
     bool allowed = call_is_item_allowed(
-        &p->request, call_key_resource(CALL_READ, find_effective_key(p, name, &scratch)));
+        &p->request, call_acl_resource_for_key(CALL_READ, find_effective_key(p, name, &scratch)));
     arena_close(&scratch);
     return allowed;
 }
@@ -68,7 +68,7 @@ static struct call_resource prefix_resource(struct config_poll *p, struct span e
 {
     const struct call_request *request = &p->request;
     struct auth_permission part;
-    struct call_resource all = call_prefix_resource(
+    struct call_resource all = call_acl_resource_for_prefix(
         CALL_READ, config_build_store_key(&p->arena, environment, p->text), &p->arena);
     if (!p->filterable || call_authorize_item(request, all) != ERR_PERMISSION_DENIED ||
         !auth_first_readable(request->call->node->machine.auth, request->user, all.key,
@@ -92,11 +92,12 @@ static enum err describe(struct call_request *request)
     request->resources = all;
     request->n_resources = p->exact ? 1 : p->n_levels;
     for (size_t i = 0; i < request->n_resources; i++)
-        all[i] = p->exact ? call_key_resource(CALL_READ, find_effective_key(p, p->text, &p->arena))
+        all[i] = p->exact ? call_acl_resource_for_key(CALL_READ,
+                                                      find_effective_key(p, p->text, &p->arena))
                           : prefix_resource(p, p->levels[i]);
     if (replica_is_stalled(n) && !request->call->bounded)
         return ERR_UNHEALTHY;
-    return region_check_configs_complete(n->machine.region);
+    return region_require_complete_config_replica(n->machine.region);
 }
 
 /* ---- results ---- */
@@ -109,7 +110,7 @@ static uint64_t mix(uint64_t tag, uint64_t number, struct span a, struct span b)
 /* Returns a hash of the configs, which clients use to detect changes. For a config that contains a
  * secret, it hashes the unresolved text and the secrets' fingerprints. A hash of the resolved value
  * would allow offline guessing of the secret. */
-static uint64_t compute_tag(const struct resolved_read *r)
+static uint64_t compute_tag(const struct resolved_view_reader *r)
 {
     uint64_t tag = 0;
     size_t secret = 0;
@@ -127,7 +128,7 @@ static uint64_t compute_tag(const struct resolved_read *r)
     return tag;
 }
 
-static struct config_poll_result result_of(struct resolved_read *r, bool expired)
+static struct config_poll_result result_of(struct resolved_view_reader *r, bool expired)
 {
     struct document_config *configs =
         ARENA_ARRAY(&r->arena, struct document_config, r->configs.n + 1);
@@ -173,7 +174,7 @@ int64_t config_poll_last_change_revision(const struct config_poll *p,
     const struct kv *kv = n->machine.kv;
     struct delivery_scope scope = scope_of(p);
     struct push_range ranges[PUSH_RANGES_MAX];
-    int64_t rollouts = rollout_active_set_mod_revision(config_get_rollout_index(n));
+    int64_t rollouts = rollout_get_active_set_change_revision(config_get_rollout_index(n));
     int64_t revision =
         rollouts > kv_oldest_retained_revision(kv) ? rollouts : kv_oldest_retained_revision(kv);
     CHECK(p->without_secrets);
@@ -193,7 +194,7 @@ static void stop_waiting(struct config_poll *p)
     p->waiting = NULL;
 }
 
-static void respond_or_wait(struct config_poll *p, struct resolved_read *r,
+static void respond_or_wait(struct config_poll *p, struct resolved_view_reader *r,
                             const struct delivery_scope *scope)
 {
     struct call *call = p->request.call;
@@ -233,7 +234,7 @@ static void run(struct call_request *request)
                                     .without_secrets = p->without_secrets,
                                     .is_listed = p->filtered ? may_read_config : NULL,
                                     .context = p };
-    struct resolved_read r;
+    struct resolved_view_reader r;
     stop_waiting(p);
     resolved_view_reader_open(&r, &query, resolved_views_get_hash_keys(request->call->node));
     if (r.pending && query.waited_ms < PENDING_MAX_MS) {

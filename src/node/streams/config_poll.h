@@ -7,7 +7,7 @@
 #include "api/rest/config/document.h"
 #include "node/call/pipeline.h"
 
-struct resolved_read;
+struct resolved_view_reader;
 struct resolved_subscriber;
 
 /* The result of one read. It is valid only during the `respond` callback. */
@@ -21,7 +21,7 @@ struct config_poll_result {
     uint64_t tag;
     bool has_secrets;
     bool expired; /* wait_ms has passed */
-    struct resolved_read *read;
+    struct resolved_view_reader *read;
 };
 
 /* The state of one request that reads or long-polls configs. It must start zeroed, and live as long

@@ -69,7 +69,8 @@ static bool respond(struct config_poll *p, const struct config_poll_result *r)
     }
     config_poll_audit_secret_reads(p, r);
     if (r->err == ERR_OK)
-        call_encode(call, document_create_encoder(&file, &call->arena), on_encoded, d);
+        call_run_response_encoder(call, document_create_encoder(&file, &call->arena), on_encoded,
+                                  d);
     else
         on_encoded(call, d, &(struct encoded){ .err = r->err, .detail = r->detail });
     return true;
@@ -86,7 +87,7 @@ static enum call_consistency consistency_of(const struct call *call)
     return local ? CALL_LOCAL : CALL_AVAILABLE;
 }
 
-void document_handle_rest(struct call *call)
+void config_document_handle_rest(struct call *call)
 {
     const struct rest_call *rest = call->rest;
     struct config_poll *p = &ARENA_NEW(&call->arena, struct document_poll)->poll;

@@ -57,7 +57,7 @@ static struct contender *open_contender(struct call *call, const struct request 
         l->next->prev = l;
     n->state.streams->locks.first = l;
     n->state.streams->locks.n++;
-    work_push(call, &l->work, &lock_work);
+    call_push_work_item(call, &l->work, &lock_work);
     return l;
 }
 
@@ -95,7 +95,7 @@ static void close_contender(struct contender *l)
     if (l->next)
         l->next->prev = l->prev;
     all->n--;
-    work_pop(l->call, &l->work);
+    call_pop_work_item(l->call, &l->work);
     buf_close(&l->name);
     buf_close(&l->key);
     buf_close(&l->value);
@@ -584,8 +584,8 @@ void locks_reauthorize(struct node *n)
         bool revoked = l->user.len && !user.len;
         l->denied = revoked ? ERR_AUTH_TOKEN : authorize_user_kv_request(n, user, &all);
         if (l->denied == ERR_OK && l->step == STEP_WAIT)
-            l->denied =
-                authorize_user_for_resource(n, user, call_key_resource(CALL_PUT, buf_all(&l->key)));
+            l->denied = authorize_user_for_resource(
+                n, user, call_acl_resource_for_key(CALL_PUT, buf_all(&l->key)));
         if (l->denied != ERR_OK && (l->step == STEP_WAIT || l->step == STEP_OBSERVE)) {
             set_due(l);
             node_request_loop_iteration(n);

@@ -73,7 +73,7 @@ struct resolved_subscriber {
  * the same scope, user and rollout values reuse it. */
 struct cached_read {
     struct buf key; /* empty if the slot is free */
-    struct resolved_read read;
+    struct resolved_view_reader read;
     struct snapshot *snapshot; /* NULL if the read failed */
 };
 
@@ -85,7 +85,7 @@ struct resolved_views {
     struct cached_read cache[CACHED_READS];
     size_t next_slot;
     struct loop_timer retry;
-    struct resolved_keys keys;
+    struct resolved_hash_keys keys;
     uint64_t messages;
     uint64_t permissions; /* the value of permissions_version when the snapshots were read */
     int64_t n_subscribers, n_requests;
@@ -133,7 +133,8 @@ static void add_watcher(struct resolved_views *x, struct snapshot *s, struct pus
     s->watchers[s->n_watchers++] = watch_add(x->hub, &spec, kv_revision(x->node->machine.kv));
 }
 
-static struct snapshot *snapshot_open(struct resolved_views *x, const struct resolved_read *r,
+static struct snapshot *snapshot_open(struct resolved_views *x,
+                                      const struct resolved_view_reader *r,
                                       const struct delivery_scope *scope, uint64_t digest)
 {
     struct push_range ranges[PUSH_RANGES_MAX];
@@ -165,7 +166,7 @@ static struct snapshot *snapshot_open(struct resolved_views *x, const struct res
 
 /* Finds or creates the snapshot (config names and hashes) for the read `r`, and increments its
  * reference count. Reads with the same scope and result share a snapshot. */
-static struct snapshot *snapshot_of(struct resolved_views *x, const struct resolved_read *r,
+static struct snapshot *snapshot_of(struct resolved_views *x, const struct resolved_view_reader *r,
                                     const struct delivery_scope *scope)
 {
     uint64_t digest = hash_bytes(scope->text, r->digest + scope->kind);
@@ -272,8 +273,8 @@ static struct cached_read *read_configs(struct resolved_views *x, struct resolve
 
 /* Encodes the configs that differ from those last sent to the subscriber, and lists their indexes
  * in `sent`. */
-static size_t encode_difference(const struct resolved_subscriber *v, const struct resolved_read *r,
-                                struct buf *out, size_t *sent)
+static size_t encode_difference(const struct resolved_subscriber *v,
+                                const struct resolved_view_reader *r, struct buf *out, size_t *sent)
 {
     size_t n_old = v->snapshot ? v->snapshot->n : 0, n_sent = 0;
     for (size_t i = 0, k = 0; i < r->configs.n || k < n_old;) {
@@ -452,7 +453,8 @@ static void retry_or_fail(struct resolved_views *x, struct resolved_subscriber *
  * user name. */
 static enum err authorize(struct subscription *u, struct span *user)
 {
-    struct request r = call_resource_to_request((struct call_resource){ .verb = CALL_ANYONE });
+    struct request r =
+        call_acl_resource_to_kv_request((struct call_resource){ .verb = CALL_ANYONE });
     enum err e = call_authorize_kv_request(u->stream->call, &r);
     *user = r.author;
     return e == ERR_OK ? subscription_check_permission(u->stream, u->view->scope) : e;
@@ -468,7 +470,7 @@ static bool is_confirmed(const struct node *n, const struct resolved_subscriber 
  * does if the message contains secrets, because this member may not know that the caller's
  * permissions were revoked. */
 static bool needs_quorum(const struct node *n, const struct resolved_subscriber *v,
-                         const struct resolved_read *r)
+                         const struct resolved_view_reader *r)
 {
     return !is_confirmed(n, v) && (v->runs > kv_revision(n->machine.kv) ||
                                    (r->secrets.n && auth_enabled(n->machine.auth)));
@@ -524,7 +526,7 @@ static void resume_waiting(struct resolved_views *x)
     }
 }
 
-bool resolved_views_send_due(struct node *n)
+bool resolved_views_send_due_updates(struct node *n)
 {
     struct resolved_views *x = views_of(n);
     if (!x->n_subscribers && !x->n_requests)
@@ -643,7 +645,7 @@ void resolved_views_tick(struct node *n)
     }
 }
 
-void resolved_views_force_send(struct subscription *u)
+void resolved_views_force_subscriber_update(struct subscription *u)
 {
     u->resolved->forced = true;
     mark_due(views_of(u->stream->call->node), u->resolved);
@@ -678,7 +680,7 @@ void resolved_views_collect_gauges(const struct node *n, struct gauges *g)
 /* ---- parked requests ---- */
 
 struct resolved_subscriber *resolved_views_begin_long_poll(struct call_request *request,
-                                                           const struct resolved_read *read,
+                                                           const struct resolved_view_reader *read,
                                                            const struct delivery_scope *scope)
 {
     struct resolved_views *x = views_of(request->call->node);
@@ -709,7 +711,7 @@ void resolved_views_end_long_poll(struct node *n, struct resolved_subscriber *v)
     views_of(n)->n_requests--;
 }
 
-const struct resolved_keys *resolved_views_get_hash_keys(const struct node *n)
+const struct resolved_hash_keys *resolved_views_get_hash_keys(const struct node *n)
 {
     return &views_of(n)->keys;
 }
@@ -733,7 +735,7 @@ void resolved_views_subscribe(struct subscription *u, const struct push_message 
     if (u->known && m->has_runs)
         delivery_expect_acks(u->known);
     push_send_notice(u->stream, PUSH_SUBSCRIBED, &u->id, kv_revision(n->machine.kv));
-    resolved_views_force_send(u);
+    resolved_views_force_subscriber_update(u);
 }
 
 void resolved_views_unsubscribe(struct subscription *u)
@@ -763,7 +765,7 @@ void resolved_views_open(struct node *n)
     n->state.streams->subscriptions->resolved = x;
     x->node = n;
     x->hub = watch_open(&n->alloc);
-    x->keys = (struct resolved_keys){ loop_random(), { loop_random(), loop_random() } };
+    x->keys = (struct resolved_hash_keys){ loop_random(), { loop_random(), loop_random() } };
     x->retry = (struct loop_timer){ .callback = on_retry, .context = n };
     ring_init(&x->current, NULL);
     ring_init(&x->due, NULL);

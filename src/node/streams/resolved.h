@@ -13,25 +13,25 @@ void resolved_views_close(struct node *n); /* all subscriptions must have ended 
 void resolved_views_subscribe(struct subscription *u, const struct push_message *m);
 void resolved_views_unsubscribe(struct subscription *u);
 
-struct resolved_read;
+struct resolved_view_reader;
 /* Suspends the request until something that the read depended on changes, and then calls
  * call_resume in a later loop iteration. The returned handle must always be passed to
  * resolved_views_end_long_poll. */
 struct resolved_subscriber *resolved_views_begin_long_poll(struct call_request *request,
-                                                           const struct resolved_read *read,
+                                                           const struct resolved_view_reader *read,
                                                            const struct delivery_scope *scope);
 void resolved_views_end_long_poll(struct node *n, struct resolved_subscriber *v);
-const struct resolved_keys *resolved_views_get_hash_keys(const struct node *n);
+const struct resolved_hash_keys *resolved_views_get_hash_keys(const struct node *n);
 
 void resolved_views_on_changes(struct node *n, const struct kv_change *changes, size_t count);
 void resolved_views_on_permissions_changed(struct node *n);
 /* Schedules a message for the subscriber even if no config has changed, so that the client gets a
  * revision to acknowledge. */
-void resolved_views_force_send(struct subscription *u);
+void resolved_views_force_subscriber_update(struct subscription *u);
 /* Does the periodic work for resolved views. Called every second. */
 void resolved_views_tick(struct node *n);
 /* Serves due subscribers within a time budget. Returns true if more work is ready. */
-bool resolved_views_send_due(struct node *n);
+bool resolved_views_send_due_updates(struct node *n);
 
 /* Call after sending flags on a stream. Each of its subscriptions with `resolve` then gets its
  * changed configs, or a progress message if there are none. */

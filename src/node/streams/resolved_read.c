@@ -5,7 +5,7 @@
 #include "node/call/call.h"
 
 struct reader {
-    struct resolved_read *out;
+    struct resolved_view_reader *out;
     struct call *call;
     struct arena scratch;
     struct map keys, secrets; /* the keys and secrets already recorded, by hash */
@@ -47,7 +47,7 @@ static struct used_secret *fetch_secret(struct reader *x, struct span provider,
                                         struct span name_space, struct span path)
 {
     const struct hooks *hooks = x->call->node->subsystems.hooks;
-    struct resolved_read *r = x->out;
+    struct resolved_view_reader *r = x->out;
     struct used_secret *used = ARENA_NEW(&r->arena, struct used_secret);
     struct referenced_secret *s = &used->secret;
     *used = (struct used_secret){ .secret = { .provider = arena_copy(&r->arena, provider),
@@ -109,7 +109,7 @@ static enum err read_provided(void *context, struct span name, struct span path,
 static void record_config(void *context, const struct push_view_config *config)
 {
     struct reader *x = context;
-    struct resolved_read *r = x->out;
+    struct resolved_view_reader *r = x->out;
     const struct resolved_query *q = x->query;
     if (x->withheld || (q->is_listed && !q->is_listed(q->context, config->name))) {
         x->withheld = false;
@@ -135,7 +135,7 @@ static void record_config(void *context, const struct push_view_config *config)
 
 /* Wipes the decrypted secrets and clears the pointers to them. They are in the event loop
  * iteration's arena, which may be reset while `r` is still in use. */
-static void wipe_plaintexts(struct resolved_read *r)
+static void wipe_plaintexts(struct resolved_view_reader *r)
 {
     for (size_t i = 0; i < r->secrets.n; i++) {
         struct referenced_secret *s = &r->secrets.items[i]->secret;
@@ -146,8 +146,8 @@ static void wipe_plaintexts(struct resolved_read *r)
     }
 }
 
-void resolved_view_reader_open(struct resolved_read *r, const struct resolved_query *query,
-                               const struct resolved_keys *keys)
+void resolved_view_reader_open(struct resolved_view_reader *r, const struct resolved_query *query,
+                               const struct resolved_hash_keys *keys)
 {
     struct node *n = query->call->node;
     uint64_t seed = keys->seed;
@@ -166,7 +166,7 @@ void resolved_view_reader_open(struct resolved_read *r, const struct resolved_qu
                                        .seed = seed,
                                        .on_lookup = record_key,
                                        .on_config = record_config };
-    *r = (struct resolved_read){ .digest = seed };
+    *r = (struct resolved_view_reader){ .digest = seed };
     config_fill_callbacks(n, &world);
     arena_open(&r->arena, &n->alloc);
     arena_open(&x.scratch, &n->alloc);
@@ -180,7 +180,7 @@ void resolved_view_reader_open(struct resolved_read *r, const struct resolved_qu
     n->metrics.push_resolved_reads++;
 }
 
-void resolved_view_reader_close(struct resolved_read *r)
+void resolved_view_reader_close(struct resolved_view_reader *r)
 {
     VEC_CLOSE(&r->configs, r->arena.alloc);
     VEC_CLOSE(&r->secrets, r->arena.alloc);
@@ -188,8 +188,8 @@ void resolved_view_reader_close(struct resolved_read *r)
     arena_close(&r->arena);
 }
 
-static void audit_secrets(struct resolved_read *r, size_t first, size_t end, struct call *call,
-                          uint64_t message)
+static void audit_secrets(struct resolved_view_reader *r, size_t first, size_t end,
+                          struct call *call, uint64_t message)
 {
     for (size_t k = first; k < end; k++) {
         struct used_secret *used = r->secrets.items[k];
@@ -206,14 +206,14 @@ static void audit_secrets(struct resolved_read *r, size_t first, size_t end, str
     }
 }
 
-void resolved_view_audit_item_secrets(struct resolved_read *r, size_t i, struct call *call,
+void resolved_view_audit_item_secrets(struct resolved_view_reader *r, size_t i, struct call *call,
                                       uint64_t message)
 {
     audit_secrets(r, i ? r->configs.items[i - 1].secrets_end : 0, r->configs.items[i].secrets_end,
                   call, message);
 }
 
-void resolved_view_audit_all_secrets(struct resolved_read *r, struct call *call)
+void resolved_view_audit_all_secrets(struct resolved_view_reader *r, struct call *call)
 {
     audit_secrets(r, 0, r->secrets.n, call, 1);
 }

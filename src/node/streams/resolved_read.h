@@ -18,7 +18,7 @@ struct read_config {
     size_t secrets_end; /* this config's entries in resolved_read.secrets end before this index */
 };
 
-struct resolved_read {
+struct resolved_view_reader {
     struct arena arena;
     enum err err;
     const char *detail;
@@ -47,17 +47,17 @@ struct resolved_query {
 };
 
 /* Secret parameters of the hash functions. Each process chooses them at random. */
-struct resolved_keys {
+struct resolved_hash_keys {
     uint64_t seed;               /* seed for config hashes and digests */
     struct siphash_key external; /* key for the fingerprints of external values */
 };
 
-void resolved_view_reader_open(struct resolved_read *r, const struct resolved_query *query,
-                               const struct resolved_keys *keys);
-void resolved_view_reader_close(struct resolved_read *r);
+void resolved_view_reader_open(struct resolved_view_reader *r, const struct resolved_query *query,
+                               const struct resolved_hash_keys *keys);
+void resolved_view_reader_close(struct resolved_view_reader *r);
 /* Writes an audit record for each secret that config `i` uses. A secret is recorded only once per
  * `message`. */
-void resolved_view_audit_item_secrets(struct resolved_read *r, size_t i, struct call *call,
+void resolved_view_audit_item_secrets(struct resolved_view_reader *r, size_t i, struct call *call,
                                       uint64_t message);
 /* Audits all secrets of a read that is sent as one response. */
-void resolved_view_audit_all_secrets(struct resolved_read *r, struct call *call);
+void resolved_view_audit_all_secrets(struct resolved_view_reader *r, struct call *call);

@@ -22,7 +22,7 @@ struct cached_changes {
     struct secret_changes changes;
 };
 
-struct rotation {
+struct secret_rotation {
     struct node *node;
     struct arena arena;
     struct config_callbacks world;
@@ -35,20 +35,20 @@ struct rotation {
 
 static enum err permits(void *context, struct request *request)
 {
-    const struct rotation *r = context;
+    const struct secret_rotation *r = context;
     return authorize_user_for_resource(r->node, r->user,
-                                       call_key_resource(CALL_READ, request->range.key));
+                                       call_acl_resource_for_key(CALL_READ, request->range.key));
 }
 
 static bool has_provider(void *context, struct span name)
 {
-    const struct rotation *r = context;
+    const struct secret_rotation *r = context;
     return r->node->subsystems.hooks->provides(r->node, name);
 }
 
-static void rotation_open(struct rotation *r, struct node *n)
+static void rotation_open(struct secret_rotation *r, struct node *n)
 {
-    *r = (struct rotation){ .node = n, .world = { .provides = has_provider, .context = r } };
+    *r = (struct secret_rotation){ .node = n, .world = { .provides = has_provider, .context = r } };
     config_fill_callbacks(n, &r->world);
     r->world.permits = permits;
     /* During a rollout, assume that a config refers to the secret, because the reference index does
@@ -58,7 +58,7 @@ static void rotation_open(struct rotation *r, struct node *n)
     map_open(&r->cache, &n->alloc);
 }
 
-static void rotation_close(struct rotation *r)
+static void rotation_close(struct secret_rotation *r)
 {
     VEC_CLOSE(&r->notifications, &r->node->alloc);
     map_close(&r->cache);
@@ -67,7 +67,8 @@ static void rotation_close(struct rotation *r)
 
 /* ---- searching ---- */
 
-static struct span cache_key(struct rotation *r, const struct secret_user *u, struct buf *b)
+static struct span cache_key(struct secret_rotation *r, const struct subscriber_secret_usage *u,
+                             struct buf *b)
 {
     buf_u64(b, (uint64_t)u->since);
     buf_u64(b, u->view->in);
@@ -83,8 +84,8 @@ static struct span cache_key(struct rotation *r, const struct secret_user *u, st
 /* Returns the changed secrets that the subscriber `u` uses, by name or through references in its
  * configs. `labels` select its values in active rollouts. The caller must have set `r->user` to the
  * subscriber's user. */
-static const struct secret_changes *search(struct rotation *r, struct secret_user u,
-                                           struct span labels)
+static const struct secret_changes *search(struct secret_rotation *r,
+                                           struct subscriber_secret_usage u, struct span labels)
 {
     static const struct secret_changes none;
     struct node *n = r->node;
@@ -112,18 +113,18 @@ static const struct secret_changes *search(struct rotation *r, struct secret_use
     return &c->changes;
 }
 
-static const struct secret_changes *search_subscription(struct rotation *r,
+static const struct secret_changes *search_subscription(struct secret_rotation *r,
                                                         const struct subscription *u, int64_t since)
 {
     const struct delivery_scope *scope = u->view->scope;
     r->user = stream_get_user(u->stream->call, &u->stream->user);
     return search(r,
-                  (struct secret_user){ .levels = scope->levels,
-                                        .n_levels = scope->n_levels,
-                                        .text = u->reads.len ? u->reads : scope->text,
-                                        .exact = scope->kind == DELIVERY_KEY,
-                                        .named = u->named_secrets,
-                                        .since = since },
+                  (struct subscriber_secret_usage){ .levels = scope->levels,
+                                                    .n_levels = scope->n_levels,
+                                                    .text = u->reads.len ? u->reads : scope->text,
+                                                    .exact = scope->kind == DELIVERY_KEY,
+                                                    .named = u->named_secrets,
+                                                    .since = since },
                   u->stream->labels);
 }
 
@@ -133,7 +134,7 @@ static bool may_use_secrets(const struct subscription *u)
     return (kind == DELIVERY_KEY || kind == DELIVERY_PREFIX) && (u->known || u->wants_secrets);
 }
 
-static void queue_for_subscription(struct rotation *r, const struct subscription *u,
+static void queue_for_subscription(struct secret_rotation *r, const struct subscription *u,
                                    const struct secret_changes *c)
 {
     struct notification x = { u->stream->call, u, c, c->revision,
@@ -141,13 +142,13 @@ static void queue_for_subscription(struct rotation *r, const struct subscription
     VEC_PUSH(&r->notifications, &r->node->alloc, x);
 }
 
-void secret_rotation_add_watch(struct rotation *r, const struct secret_watch *w)
+void secret_rotation_add_watch(struct secret_rotation *r, const struct secret_watch *w)
 {
     const struct watch_request *range = &w->call->rest->request.watch;
-    struct secret_user u = { .levels = &w->call->rest->environment,
-                             .n_levels = 1,
-                             .exact = !range->range_end.len,
-                             .since = r->since };
+    struct subscriber_secret_usage u = { .levels = &w->call->rest->environment,
+                                         .n_levels = 1,
+                                         .exact = !range->range_end.len,
+                                         .since = r->since };
     u.text = span_from(range->key, keys_prefix(KEYS_CONFIG).len + u.levels[0].len + 1);
     r->user = w->user;
     struct notification x = { w->call, NULL, search(r, u, SPAN_NONE), w->revision, 0 };
@@ -186,7 +187,7 @@ static int by_application(const void *a, const void *b)
 /* Sends the notifications, each with a stagger value that keeps clients from reacting all at once.
  * An application's instances are spread evenly over PUSH_STAGGER_RANGE. The starting offset varies
  * by application and member, so that single-instance applications are spread out too. */
-static void send_staggered(struct rotation *r)
+static void send_staggered(struct secret_rotation *r)
 {
     struct node *n = r->node;
     struct notification *all = r->notifications.items;
@@ -213,7 +214,7 @@ static void send_staggered(struct rotation *r)
 /* Disconnects the notified clients whose send queue exceeds twice its limit. The queue can grow
  * that far because notifications cannot be replayed from history, and so are sent even if it is
  * full. The client is notified again when it resumes. */
-static void disconnect_slow_clients(struct rotation *r)
+static void disconnect_slow_clients(struct secret_rotation *r)
 {
     struct map ended;
     map_open(&ended, &r->node->alloc);
@@ -230,7 +231,7 @@ static void disconnect_slow_clients(struct rotation *r)
 
 /* ---- events ---- */
 
-static void visit_subscriptions(struct rotation *r)
+static void visit_subscriptions(struct secret_rotation *r)
 {
     for (struct push_stream *s = r->node->state.streams->subscriptions->streams; s; s = s->next)
         for (struct subscription *u = s->first; u; u = u->sibling) {
@@ -240,7 +241,7 @@ static void visit_subscriptions(struct rotation *r)
             if (c->revision && u->known)
                 delivery_secret_due(u->known, c->revision);
             if (c->revision && u->resolved)
-                resolved_views_force_send(u);
+                resolved_views_force_subscriber_update(u);
             if (c->revision && u->wants_secrets)
                 queue_for_subscription(r, u, c);
         }
@@ -249,7 +250,7 @@ static void visit_subscriptions(struct rotation *r)
 void secret_rotation_on_changes(struct node *n, const struct kv_change *changes, size_t count)
 {
     struct subscriptions *p = n->state.streams->subscriptions;
-    struct rotation r;
+    struct secret_rotation r;
     size_t i = 0;
     while (i < count && !push_is_secret_key(kv_key(changes[i].now)))
         i++;
@@ -271,7 +272,7 @@ void secret_rotation_on_changes(struct node *n, const struct kv_change *changes,
 
 /* Starts a search for the secrets that changed after revision `since`, for a resuming client.
  * Returns false if none can have changed. */
-static bool open_for_resume(struct rotation *r, struct node *n, int64_t since)
+static bool open_for_resume(struct secret_rotation *r, struct node *n, int64_t since)
 {
     struct subscriptions *p = n->state.streams->subscriptions;
     if (!p->secrets_revision)
@@ -287,7 +288,7 @@ static bool open_for_resume(struct rotation *r, struct node *n, int64_t since)
 /* Notifies a resuming client of any changed secrets, and frees `r`. Each notification has a stagger
  * value, which delays the client's reaction so that not all clients react at once. Here there is
  * only one client, so the value is random instead of evenly spaced. */
-static void close_after_resume(struct rotation *r)
+static void close_after_resume(struct secret_rotation *r)
 {
     if (r->notifications.n)
         send_notification(r->node, &r->notifications.items[0],
@@ -297,7 +298,7 @@ static void close_after_resume(struct rotation *r)
 
 void secret_rotation_on_subscribe(struct subscription *u, int64_t seen, int64_t runs)
 {
-    struct rotation r;
+    struct secret_rotation r;
     if (!may_use_secrets(u) ||
         !open_for_resume(&r, u->stream->call->node, runs && (runs < seen || !seen) ? runs : seen))
         return;
@@ -317,7 +318,7 @@ void secret_rotation_on_subscribe(struct subscription *u, int64_t seen, int64_t 
 
 void secret_rotation_on_watch_resumed(const struct secret_watch *w)
 {
-    struct rotation r;
+    struct secret_rotation r;
     if (!open_for_resume(&r, w->call->node, w->revision))
         return;
     secret_rotation_add_watch(&r, w);

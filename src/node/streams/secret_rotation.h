@@ -8,7 +8,7 @@
 #include "node/streams/subscription_view.h"
 
 /* One search for changed secrets, on behalf of any number of subscribers. */
-struct rotation;
+struct secret_rotation;
 
 /* Notifies the subscribers that use a changed secret. `changes` lists the applied changes, or is
  * NULL if the whole state was replaced. */
@@ -23,9 +23,9 @@ struct secret_watch {
     struct span user;
     int64_t revision; /* the watch has got all configs up to this revision */
 };
-void secret_rotation_add_watch(struct rotation *r, const struct secret_watch *w);
+void secret_rotation_add_watch(struct secret_rotation *r, const struct secret_watch *w);
 /* The same as secret_rotation_on_subscribe, for a watch that resumes after w->revision. */
 void secret_rotation_on_watch_resumed(const struct secret_watch *w);
 
 /* watch_stream.c: calls secret_rotation_add_watch for each watch with secrets=true. */
-void watch_stream_list_secret_watches(struct node *n, struct rotation *r);
+void watch_stream_list_secret_watches(struct node *n, struct secret_rotation *r);

@@ -138,7 +138,7 @@ static bool step(struct node *n)
     if (n->state.room)
         send_delayed_progress(n);
     bool more = watch_stream_catch_up(n);
-    more = resolved_views_send_due(n) || more;
+    more = resolved_views_send_due_updates(n) || more;
     return subscription_catch_up(n) || more;
 }
 
@@ -204,5 +204,6 @@ bool streams_have_lagging_watchers(const struct node *n)
 {
     struct watch_stats stats;
     watch_stats(n->state.streams->hub, &stats);
-    return stats.waiting || n->state.streams->delayed.n || subscription_any_awaits_queue_space(n);
+    return stats.waiting || n->state.streams->delayed.n ||
+           subscription_any_blocked_on_send_queue(n);
 }

@@ -380,8 +380,8 @@ static void start_changes(struct subscription *u, const struct push_message *m)
     struct subscriptions *p = n->state.streams->subscriptions;
     if (u->known && m->has_reads)
         delivery_reads(p->table, u->known, m->reads);
-    if (call_is_other_region(s->call,
-                             m->region)) { /* another region's revisions are meaningless here */
+    if (call_resume_token_is_from_other_region(
+            s->call, m->region)) { /* another region's revisions are meaningless here */
         push_send_notice(s, PUSH_SUBSCRIBED, &u->id, kv_revision(n->machine.kv));
         push_send_notice(s, PUSH_COMPACTED, &u->id, kv_revision(n->machine.kv));
         secret_rotation_on_subscribe(u, 0, 0);
@@ -440,7 +440,7 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
     struct node *n = s->call->node;
     if (!admit_subscription(s, m->id))
         return;
-    enum err unavailable = region_check_configs_complete(n->machine.region);
+    enum err unavailable = region_require_complete_config_replica(n->machine.region);
     if (m->topic == PUSH_OF_DELIVERIES)
         push_subscribe_to_delivery_stats(s, m);
     else if (m->topic == PUSH_OF_SERVICES)
@@ -476,13 +476,13 @@ static void hello(struct push_stream *s, const struct push_message *m)
     }
     struct delivery_table *table = n->state.streams->subscriptions->table;
     if (m->waves && !s->labels.len)
-        s->labels = arena_copy(&s->call->arena, rollout_labels_from_hello(m->client, m->instance,
-                                                                          m->labels, &n->turn));
+        s->labels = arena_copy(&s->call->arena, rollout_build_labels_from_client_hello(
+                                                    m->client, m->instance, m->labels, &n->turn));
     struct span shown =
         m->labels.len || !s->labels.len ? m->labels : rollout_labels_to_json(s->labels, &n->turn);
     s->named = true;
     stream_get_user(s->call, &s->user);
-    s->process = rollout_process_id(s->user, m->client, m->instance, s->labels);
+    s->process = rollout_compute_client_process_id(s->user, m->client, m->instance, s->labels);
     delivery_forget(subscription_get_poller_table(n), m->client, m->instance, s->user);
     s->client = delivery_hello(table, m->client, m->instance, s->user,
                                shown.len <= DELIVERY_LABELS_MAX ? shown : SPAN_NONE, s,
@@ -643,7 +643,7 @@ static void start_stream(struct call *call)
     s->labels = call->rest->labels;
     s->progress =
         (struct delayed_progress){ .call = call, .send = send_due_progress, .context = s };
-    work_push(call, &s->work, &subscription_work);
+    call_push_work_item(call, &s->work, &subscription_work);
     s->next = p->streams;
     if (s->next)
         s->next->prev = s;
@@ -733,7 +733,7 @@ static void on_call_ended(struct call *call)
 
 void subscription_end_absent(struct node *n)
 {
-    if (region_check_configs_complete(n->machine.region) != ERR_REGION_ABSENT)
+    if (region_require_complete_config_replica(n->machine.region) != ERR_REGION_ABSENT)
         return;
     for (struct push_stream *s = n->state.streams->subscriptions->streams, *next; s; s = next) {
         next = s->next;

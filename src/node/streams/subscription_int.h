@@ -24,7 +24,7 @@ struct push_stream {
     struct span labels; /* rollout labels, in the call's arena; empty if none */
     bool named;         /* the client has identified itself, by a hello message or its labels */
     bool left;          /* the client has announced an orderly shutdown */
-    uint32_t process;   /* see rollout_process_id */
+    uint32_t process;   /* see rollout_compute_client_process_id */
     uint64_t number;    /* identifies an SSE stream; 0 for a WebSocket */
     int64_t pinged_ms;  /* when an SSE stream began, or was last pinged */
     bool spoke;         /* a delivery summary was sent since the last progress interval */

@@ -44,7 +44,8 @@ static void resend_rollout_values(struct subscription *u)
     const struct delivery_scope *s = u->view->scope;
     if (u->relabeled && u->relabeled >= kv_compact_revision(n->machine.kv) &&
         rollouts_may_affect_scope_since(n, s, u->relabeled)) {
-        struct rollout_transition w = rollout_transition_make(n, u->relabeled, u->seen, &n->turn);
+        struct rollout_transition w =
+            rollout_transition_between_revisions(n, u->relabeled, u->seen, &n->turn);
         w.anew = true;
         struct span text = rollout_encode_changes_for_client(n, &w, s, u->stream->labels, &n->turn);
         if (text.len)
@@ -62,7 +63,7 @@ static void note_due(struct subscription *u, int64_t runs)
     if (!u->known || runs >= u->seen || runs < kv_compact_revision(n->machine.kv) ||
         !rollouts_may_affect_scope_since(n, u->view->scope, runs))
         return;
-    struct rollout_transition w = rollout_transition_make(n, runs, u->seen, &n->turn);
+    struct rollout_transition w = rollout_transition_between_revisions(n, runs, u->seen, &n->turn);
     if (rollout_encode_changes_for_client(n, &w, u->view->scope, u->stream->labels, &n->turn).len)
         delivery_due(u->known, runs + 1);
 }
@@ -378,10 +379,10 @@ static void send_rollout_history(struct node *n, struct subscription *u,
         i = revision_end(batch, 0);
     }
     arena_open(&scratch, &n->alloc);
-    struct rollout_transition w = rollout_transition_make(n, from, from, &scratch);
+    struct rollout_transition w = rollout_transition_between_revisions(n, from, from, &scratch);
     for (size_t end; i < batch->n; i = end) {
         end = revision_end(batch, i);
-        rollout_transition_advance(n, &w, batch->changes + i, end - i, &scratch);
+        rollout_transition_advance_to_next_revision(n, &w, batch->changes + i, end - i, &scratch);
         struct span text =
             rollout_encode_changes_for_client(n, &w, u->view->scope, u->stream->labels, &scratch);
         if (text.len && !push_has_queue_space(u->stream)) {
@@ -447,7 +448,7 @@ static bool has_drained(const struct watcher *w)
     return call_queued_bytes(call) <= admit_stream_queue_limit(call->node) / 2;
 }
 
-bool subscription_any_awaits_queue_space(const struct node *n)
+bool subscription_any_blocked_on_send_queue(const struct node *n)
 {
     struct watch_stats stats;
     watch_stats(n->state.streams->subscriptions->hub, &stats);

@@ -151,7 +151,7 @@ static void on_call_ended(struct call *call)
 static void finish_forward(struct forwarded_post *post, const struct said *said)
 {
     forget_forward(post);
-    work_pop(post->call, &post->work);
+    call_pop_work_item(post->call, &post->work);
     respond(post->call, said);
 }
 
@@ -204,7 +204,7 @@ static enum err begin_forward(struct call *call, uint64_t member, uint64_t numbe
                                      .id = f.stream_post.id,
                                      .member = member,
                                      .timer = { .callback = on_forward_timeout, .context = post } };
-    work_push(call, &post->work, &ops);
+    call_push_work_item(call, &post->work, &ops);
     map_set(forwarded, post->id, post);
     loop_timer_set(n->loop, &post->timer, loop_now_ms(n->loop) + FORWARD_WAIT_MS);
     n->metrics.push_forwarded++;

@@ -26,9 +26,10 @@ struct span rollout_encode_changes_for_client(struct node *n, struct rollout_tra
 {
     const struct kv *kv = n->machine.kv;
     struct buf *tail = &n->state.streams->subscriptions->tail;
-    struct push_step step = { rollout_make_client_view(w->before, kv, w->from, labels),
-                              rollout_make_client_view(w->after, kv, w->revision, labels),
-                              w->changes, w->n, w->anew };
+    struct rollout_update_input step = {
+        rollout_make_client_view(w->before, kv, w->from, labels),
+        rollout_make_client_view(w->after, kv, w->revision, labels), w->changes, w->n, w->anew
+    };
     struct waves_encoded_changes *t = w->texts;
     while (t && (t->before != step.before.in || t->after != step.after.in))
         t = t->next;
@@ -48,12 +49,13 @@ bool rollouts_may_affect_scope_since(const struct node *n, const struct delivery
 {
     const struct rollout_index *x = config_get_rollout_index(n);
     return scope->kind != DELIVERY_DRAFTS &&
-           (rollout_active_set_mod_revision(x) > revision ||
+           (rollout_get_active_set_change_revision(x) > revision ||
             rest_subscription_in_rollout(scope, rollout_active_set(x)));
 }
 
-struct rollout_transition rollout_transition_make(const struct node *n, int64_t from,
-                                                  int64_t revision, struct arena *arena)
+struct rollout_transition rollout_transition_between_revisions(const struct node *n, int64_t from,
+                                                               int64_t revision,
+                                                               struct arena *arena)
 {
     const struct rollout_index *x = config_get_rollout_index(n);
     struct rollout_transition w = { .from = from > 1 ? from : 1,
@@ -64,8 +66,9 @@ struct rollout_transition rollout_transition_make(const struct node *n, int64_t 
     return w;
 }
 
-void rollout_transition_advance(const struct node *n, struct rollout_transition *w,
-                                const struct kv_change **changes, size_t count, struct arena *arena)
+void rollout_transition_advance_to_next_revision(const struct node *n, struct rollout_transition *w,
+                                                 const struct kv_change **changes, size_t count,
+                                                 struct arena *arena)
 {
     int64_t revision = changes[0]->now->mod_revision;
     bool touched = false;
@@ -77,7 +80,7 @@ void rollout_transition_advance(const struct node *n, struct rollout_transition 
                                       .changes = changes,
                                       .n = count };
     for (size_t i = 0; i < count && !touched; i++)
-        touched = rollout_key_affects_active_set(w->before, kv_key(changes[i]->now));
+        touched = rollout_key_may_affect_active_rollouts(w->before, kv_key(changes[i]->now));
     if (touched)
         w->after = rollout_load_set_at_revision(config_get_rollout_index(n), n->machine.kv,
                                                 revision, arena);

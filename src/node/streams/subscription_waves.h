@@ -14,15 +14,16 @@ struct rollout_transition {
 };
 
 /* Returns the transition between two revisions, with the rollouts that were active at each. */
-struct rollout_transition rollout_transition_make(const struct node *n, int64_t from,
-                                                  int64_t revision, struct arena *arena);
+struct rollout_transition rollout_transition_between_revisions(const struct node *n, int64_t from,
+                                                               int64_t revision,
+                                                               struct arena *arena);
 /*
  * Moves the transition on to the revision of `changes`, which is the next revision that changed
  * configs, flags or rollouts.
  */
-void rollout_transition_advance(const struct node *n, struct rollout_transition *w,
-                                const struct kv_change **changes, size_t count,
-                                struct arena *arena);
+void rollout_transition_advance_to_next_revision(const struct node *n, struct rollout_transition *w,
+                                                 const struct kv_change **changes, size_t count,
+                                                 struct arena *arena);
 /*
  * True if a rollout affects the subscription's keys during this transition. Otherwise all
  * subscribers of those keys get the same changes.

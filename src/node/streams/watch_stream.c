@@ -53,7 +53,7 @@ struct watch_stream *watch_stream_open(struct call *call)
         s->next->prev = s;
     n->state.streams->watches = s;
     n->state.streams->n_watches++;
-    work_push(call, &s->work, &watch_work);
+    call_push_work_item(call, &s->work, &watch_work);
     return s;
 }
 
@@ -142,7 +142,7 @@ static bool send_deferred(struct watch_stream *s, const struct watch_batch *batc
         bytes += PAIR_BYTES + batch->changes[i]->now->value_size;
     if (bytes < DEFER_FROM_BYTES || batch->watcher->fragment)
         return false;
-    struct arena *outbound = call_deferred_arena(s->call);
+    struct arena *outbound = call_get_deferred_response_arena(s->call);
     if (!outbound)
         return false;
     bytes = 0;
@@ -150,7 +150,7 @@ static bool send_deferred(struct watch_stream *s, const struct watch_batch *batc
         const struct kv_version *both[] = { batch->changes[i]->now, batch->changes[i]->prev };
         bytes += admit_estimate_pairs_size(both, batch->watcher->prev_kv && both[1] ? 2 : 1, false);
     }
-    call_send_deferred(
+    call_send_deferred_message(
         s->call, etcd_defer_event_encoding(&s->node->header, revision, batch, bytes, outbound));
     return true;
 }
@@ -270,7 +270,7 @@ static bool is_ofrep(const struct watch_stream *s)
 static bool affects_flags_below(const struct kv_change *c, struct span prefix)
 {
     struct keys_buffer buffer;
-    struct span flag = rollout_flag_key_for_override(kv_key(c->now), &buffer);
+    struct span flag = rollout_override_key_to_flag_key(kv_key(c->now), &buffer);
     return span_starts(flag.len ? flag : kv_key(c->now), prefix);
 }
 
@@ -301,8 +301,8 @@ static void send_to_flag_streams(struct node *n, const struct kv_change *changes
 void watch_stream_send_rollout_changes(struct node *n, const struct kv_change *own, size_t n_own)
 {
     struct kv_change *changes;
-    size_t count =
-        rollout_build_flag_events(config_get_rollout_index(n), n->machine.kv, &n->apply, &changes);
+    size_t count = rollout_build_flag_change_events(config_get_rollout_index(n), n->machine.kv,
+                                                    &n->apply, &changes);
     send_to_flag_streams(n, changes, count);
     count = 0;
     for (size_t i = 0; i < n_own; i++) {
@@ -320,7 +320,7 @@ static bool watches_secrets(const struct watch_stream *s)
     return !s->etcd && s->call->rest && s->call->rest->watches_secrets;
 }
 
-void watch_stream_list_secret_watches(struct node *n, struct rotation *r)
+void watch_stream_list_secret_watches(struct node *n, struct secret_rotation *r)
 {
     for (struct watch_stream *s = n->state.streams->watches; s; s = s->next) {
         if (!watches_secrets(s) || !s->first || s->call->ended)
@@ -351,7 +351,8 @@ static void end_compacted(struct node *n, struct watcher *w)
     }
     remove_watcher(s, w);
     if (!s->ends && !call_flagd(s->call))
-        call_send_text(s->call, rest_watch_encode_compacted(compacted, form_of(s), &n->apply));
+        call_send_text(s->call,
+                       rest_watch_encode_compacted_event(compacted, form_of(s), &n->apply));
     if (!s->ends)
         end_later(s, call_flagd(s->call) ? ERR_COMPACTED : ERR_OK); /* the client reconnects */
 }
@@ -420,7 +421,7 @@ static void send_created(struct watch_stream *s, int64_t id)
     } else if (call_flagd(s->call)) {
         call_flagd_send_ready(s->call);
     } else if (!s->first) { /* only for the stream's first watcher */
-        call_send_text(s->call, rest_watch_encode_ready(revision, form_of(s), &n->turn));
+        call_send_text(s->call, rest_watch_encode_ready_event(revision, form_of(s), &n->turn));
     }
 }
 
@@ -490,9 +491,9 @@ static void add_watcher(struct watch_stream *s, const struct request *request, e
     /* The client may have missed a rollout wave, which is not in the history, so tell it to fetch
      * again. */
     if (is_ofrep(s) && !s->first && r->start_revision > 0 &&
-        r->start_revision <= rollout_active_set_mod_revision(config_get_rollout_index(n)))
-        call_send_text(s->call, rest_watch_encode_compacted(kv_revision(n->machine.kv),
-                                                            REST_REFETCH, &n->turn));
+        r->start_revision <= rollout_get_active_set_change_revision(config_get_rollout_index(n)))
+        call_send_text(s->call, rest_watch_encode_compacted_event(kv_revision(n->machine.kv),
+                                                                  REST_REFETCH, &n->turn));
     if (!s->etcd && r->start_revision > kv_revision(n->machine.kv) + 1) {
         s->ahead = r->start_revision - 1;
         s->ahead_barrier = read_barrier_request(n);
@@ -576,8 +577,8 @@ static void end_denied(struct watch_stream *s, struct watcher *w, enum err e)
         return;
     }
     if (!s->etcd) {
-        call_send_text(s->call,
-                       rest_watch_encode_denied(kv_revision(n->machine.kv), form_of(s), &n->apply));
+        call_send_text(s->call, rest_watch_encode_denied_event(kv_revision(n->machine.kv),
+                                                               form_of(s), &n->apply));
         call_end(s->call, ERR_OK);
         return;
     }
@@ -632,8 +633,8 @@ static void send_due_progress(void *context)
         send_watcher_progress(s, w);
     if (s->progress_due && all_caught_up(s)) {
         s->progress_due = false;
-        call_send_text(
-            s->call, rest_watch_encode_progress(kv_revision(n->machine.kv), form_of(s), &n->apply));
+        call_send_text(s->call, rest_watch_encode_progress_event(kv_revision(n->machine.kv),
+                                                                 form_of(s), &n->apply));
     }
 }
 
@@ -713,7 +714,8 @@ void watch_stream_end_if_ahead_of_store(struct node *n)
             s->ahead = 0;
         } else if (stream_member_has_caught_up(n, s->ahead_barrier)) {
             n->metrics.watch_compacted++;
-            call_send_text(s->call, rest_watch_encode_compacted(revision, form_of(s), &n->apply));
+            call_send_text(s->call,
+                           rest_watch_encode_compacted_event(revision, form_of(s), &n->apply));
             call_end(s->call, ERR_OK); /* the client reconnects */
         }
     }
@@ -774,11 +776,11 @@ void watch_handle_rest(struct call *call)
     if (!call_authorize_rest(call) || !call_begin_events(call, NULL))
         return;
     /* The resume token is from another region, so the client has to read the full state again. */
-    if (call_is_other_region(call, call->rest->token_region)) {
+    if (call_resume_token_is_from_other_region(call, call->rest->token_region)) {
         enum rest_watch_form form =
             call_is_websocket(call) ? REST_WEBSOCKET : (enum rest_watch_form)call->rest->form;
-        call_send_text(call,
-                       rest_watch_encode_compacted(kv_revision(n->machine.kv), form, &n->turn));
+        call_send_text(
+            call, rest_watch_encode_compacted_event(kv_revision(n->machine.kv), form, &n->turn));
         call_end(call, ERR_OK);
         return;
     }

@@ -120,7 +120,7 @@ void vault_set_caller(struct vault_work *w, const struct bearer_token *t)
                                  basename(arena_text(w->arena, t->role.len ? t->role : t->user))));
     w->call->caller.said = SPAN_NONE;
     login_set_identity(w->call, name, false);
-    call_adopt_login_identity(&w->pipeline);
+    call_copy_login_identity_to_request(&w->pipeline);
 }
 
 /* Rejects the request. A denied read of a secret or transit key is recorded in the audit log. */
@@ -236,7 +236,7 @@ static void add_policy(struct path_matcher *p, json_t *policy)
 static struct vault_match *deciding_rule(struct vault_work *w, const struct path_matcher *p)
 {
     struct vault_match *m = ARENA_NEW(w->arena, struct vault_match);
-    bool slashed = p->folder && (policy_is_exact_match(&p->slashed) || !p->plain.rules);
+    bool slashed = p->folder && (policy_best_match_has_no_wildcard(&p->slashed) || !p->plain.rules);
     *m = (struct vault_match){ .rule = slashed ? p->slashed : p->plain };
     m->rule.context = NULL;
     return m;
@@ -413,7 +413,7 @@ bool vault_rule_allows(struct vault_work *w, const struct policy_match *rule, js
     /* Denied parameter values are also checked in canonical form, so that another spelling cannot
      * bypass the rule. */
     return (rule->capabilities & needed) == needed &&
-           policy_allows_wrapping(rule, w->request.wrap_ttl_s) &&
+           policy_allows_response_wrapping_ttl(rule, w->request.wrap_ttl_s) &&
            (method == VAULT_LIST || method == VAULT_DEL ||
             (policy_allows_parameters(rule, given) && !policy_denies_parameters(rule, w->in)));
 }
@@ -454,7 +454,7 @@ bool vault_authorize(struct vault_work *w, json_t *given)
             return vault_count_token_use(w) && deny(w, ERR_PERMISSION_DENIED);
         /* Copy the caller's identity to the pipeline request again. vault_is_allowed may have
          * changed it, because a Vault policy can allow a request that the user's roles do not. */
-        call_adopt_login_identity(&w->pipeline);
+        call_copy_login_identity_to_request(&w->pipeline);
     }
     w->resource.key = w->key ? span_text(w->key) : SPAN_NONE;
     if (w->key && w->request.method == VAULT_LIST && w->names.name[0])

@@ -19,7 +19,7 @@ static void audit(struct vault_work *w, const char *request, const struct vault_
 static const char *export_version(struct vault_work *w, const struct vault_key *k,
                                   const struct secret_key *v)
 {
-    struct vault_material m;
+    struct vault_key_material m;
     struct buf b;
     if (strcmp(w->names.word, "public-key") == 0)
         return vault_key_encode_public(w, k, v);
@@ -94,7 +94,7 @@ static const char *encode_version(struct vault_work *w, const struct vault_key *
                                   const struct secret_key *v)
 {
     bool numbers = k->type->family >= CRYPTO_ECDSA;
-    struct vault_material m;
+    struct vault_key_material m;
     struct buf b;
     if (vault_key_decrypt_material(w, k, v->number, &m) || m.bound) {
         vault_fail(w, 400,
@@ -236,7 +236,7 @@ static bool restore_version(struct vault_work *w, struct vault_key *k, int64_t n
 {
     enum crypto_family family = k->type->family;
     int64_t created_s = jsonr_get_integer(entry, "creation_time");
-    struct vault_material m = { 0 };
+    struct vault_key_material m = { 0 };
     struct buf b;
     if (!json_is_object(json_object_get(entry, "rsa_key")))
         json_object_del(entry, "rsa_key");

@@ -82,8 +82,8 @@ static void run_check(void *arguments, struct buf *out)
     s->checked = true;
 }
 
-bool vault_verify_signature(struct vault_work *w, struct vault_signature *s, json_t *pems,
-                            const char *key_set)
+bool vault_jwt_verify_signature(struct vault_work *w, struct vault_signature *s, json_t *pems,
+                                const char *key_set)
 {
     if (s->checked)
         return true;
@@ -200,7 +200,7 @@ static bool check_signature(struct vault_work *w, struct jwt_progress *p, json_t
     }
     if (!json_array_size(pems) && !vault_has_field(known, "keys"))
         return VAULT_FAIL(w, 503, "the issuer's keys cannot be fetched: see the server's log");
-    return vault_verify_signature(w, &p->signature, pems, jsonr_get_string(known, "keys"));
+    return vault_jwt_verify_signature(w, &p->signature, pems, jsonr_get_string(known, "keys"));
 }
 
 /* ---- configuration ---- */

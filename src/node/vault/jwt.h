@@ -38,8 +38,8 @@ struct vault_signature {
 };
 /* Verifies the signature against PEM keys or a JSON Web Key Set, on a worker thread. Returns true
  * once the check has finished; s->valid then holds the result. */
-bool vault_verify_signature(struct vault_work *w, struct vault_signature *s, json_t *pems,
-                            const char *key_set);
+bool vault_jwt_verify_signature(struct vault_work *w, struct vault_signature *s, json_t *pems,
+                                const char *key_set);
 /* True if the claim matches wanted. Either may be an array, in which case any matching element
  * suffices. */
 bool vault_claim_matches(struct vault_work *w, json_t *wanted, json_t *claim, bool globs);

@@ -45,11 +45,13 @@ bool vault_key_load(struct vault_work *w, const char *at, struct vault_key *k)
     return k->type || vault_check_err(w, ERR_FORMAT);
 }
 
-struct vault_kept vault_key_load_archived_versions(struct vault_work *w, const struct vault_key *k)
+struct vault_archived_versions vault_key_load_archived_versions(struct vault_work *w,
+                                                                const struct vault_key *k)
 {
-    struct kept_rings rings = key_archive_read(w->node, k->ring.at);
-    struct vault_kept out = { rings.n ? ARENA_ARRAY(w->arena, struct vault_key, rings.n) : NULL,
-                              0 };
+    struct archived_keyrings rings = key_archive_read(w->node, k->ring.at);
+    struct vault_archived_versions out = {
+        rings.n ? ARENA_ARRAY(w->arena, struct vault_key, rings.n) : NULL, 0
+    };
     for (size_t i = 0; i < rings.n; i++) {
         struct vault_key *kept = &out.items[out.n];
         *kept = (struct vault_key){ k->name, k->at, k->ring, .versions = rings.items[i] };
@@ -109,7 +111,7 @@ void vault_key_add_archived_versions(struct vault_work *w, struct vault_key *k,
                                      enum vault_disclosure what)
 {
     const char *withheld = NULL;
-    struct vault_kept kept = vault_key_load_archived_versions(w, k);
+    struct vault_archived_versions kept = vault_key_load_archived_versions(w, k);
     int64_t first = jsonr_get_integer(k->settings, "min_available_version");
     size_t room = k->versions.n;
     if (!kept.n)
@@ -158,13 +160,13 @@ static struct span key_aad(struct vault_work *w, const struct vault_key *k,
 }
 
 const char *vault_key_decrypt_material(struct vault_work *w, const struct vault_key *k,
-                                       int64_t version, struct vault_material *out)
+                                       int64_t version, struct vault_key_material *out)
 {
     const struct secret_key *v = version_of(k, version);
     uint8_t *own = arena_alloc(w->arena, CIPHER_KEY + VAULT_HMAC_KEY), root[CIPHER_KEY];
     struct buf b;
-    *out = (struct vault_material){ span_of(own, CIPHER_KEY),
-                                    .hmac = span_of(own + CIPHER_KEY, VAULT_HMAC_KEY) };
+    *out = (struct vault_key_material){ span_of(own, CIPHER_KEY),
+                                        .hmac = span_of(own + CIPHER_KEY, VAULT_HMAC_KEY) };
     if (!v)
         return "version does not exist or cannot be found";
     enum err e = seal_get_root_key(w->node, v->by, root);
@@ -188,7 +190,7 @@ const char *vault_key_decrypt_material(struct vault_work *w, const struct vault_
 }
 
 bool vault_key_add_version(struct vault_work *w, struct vault_key *k, int64_t version,
-                           int64_t created_ms, const struct vault_material *m)
+                           int64_t created_ms, const struct vault_key_material *m)
 {
     struct secret_keys *all = &k->versions;
     struct secret_key v = { version, created_ms, .public_key = m->public_key };
@@ -265,7 +267,7 @@ static int64_t next_version(struct vault_work *w, const struct vault_key *k)
     if (w->node->machine.level < MACHINE_LEVEL_ERAS)
         return k->latest + 1;
     int64_t last = k->latest;
-    struct vault_kept kept = vault_key_load_archived_versions(w, k);
+    struct vault_archived_versions kept = vault_key_load_archived_versions(w, k);
     for (size_t i = 0; i < kept.n; i++)
         last = kept.items[i].latest > last ? kept.items[i].latest : last;
     return keyring_next_version(
@@ -274,7 +276,7 @@ static int64_t next_version(struct vault_work *w, const struct vault_key *k)
 
 bool vault_key_rotate(struct vault_work *w, struct vault_key *k)
 {
-    struct vault_material m = { .hmac = vault_random_bytes(w, VAULT_HMAC_KEY) };
+    struct vault_key_material m = { .hmac = vault_random_bytes(w, VAULT_HMAC_KEY) };
     int64_t size = jsonr_get_integer(k->settings, "key_size");
     if (!vault_ensure_root_key(w))
         return false;
@@ -413,7 +415,7 @@ bool vault_on_key_usage(struct vault_work *w)
 const char *vault_key_encode_public(struct vault_work *w, const struct vault_key *k,
                                     const struct secret_key *v)
 {
-    struct vault_material m;
+    struct vault_key_material m;
     struct span context;
     struct buf b;
     if (k->type->family != CRYPTO_ED25519)

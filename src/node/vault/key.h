@@ -32,12 +32,12 @@ struct vault_key {
     int64_t latest, oldest; /* the newest key version, and the oldest one that may still be used */
 };
 
-struct vault_kept {
+struct vault_archived_versions {
     struct vault_key *items;
     size_t n;
 };
 
-struct vault_material {
+struct vault_key_material {
     struct span key, hmac, public_key;
     /* The key version predates cluster version 8, so its ciphertexts are bound to the key's name
      * and are not in Vault's format. */
@@ -48,7 +48,8 @@ bool vault_key_load(struct vault_work *w, const char *at, struct vault_key *out)
 /* Returns the archived transit keys with the same name as `k`. After a forced failover, two regions
  * can write a key of one name concurrently; the write that loses the conflict is archived. Each
  * archived key has its own settings and versions. */
-struct vault_kept vault_key_load_archived_versions(struct vault_work *w, const struct vault_key *k);
+struct vault_archived_versions vault_key_load_archived_versions(struct vault_work *w,
+                                                                const struct vault_key *k);
 /* Adds the archived versions (vault_key_load_archived_versions) to `k` in memory; `k` must not be
  * saved afterwards. A version is added only if it has the key type of `k` and a number that `k`
  * does not use. `what` says how much of the key the response will reveal. Versions whose settings
@@ -62,13 +63,13 @@ int64_t vault_key_min_encryption_version(const struct vault_key *k);
 enum err vault_key_check_version(struct vault_work *w, const struct vault_key *k, int64_t version);
 /* Decrypts the key material of a version. Returns NULL on success, or an error message. */
 const char *vault_key_decrypt_material(struct vault_work *w, const struct vault_key *k,
-                                       int64_t version, struct vault_material *out);
+                                       int64_t version, struct vault_key_material *out);
 /* Returns the public key in Vault's format. For a derived key, it uses the request's context. */
 const char *vault_key_encode_public(struct vault_work *w, const struct vault_key *k,
                                     const struct secret_key *v);
 /* Adds a version in memory. Call vault_ensure_root_key first, and vault_key_save afterwards. */
 bool vault_key_add_version(struct vault_work *w, struct vault_key *k, int64_t version,
-                           int64_t created_ms, const struct vault_material *m);
+                           int64_t created_ms, const struct vault_key_material *m);
 bool vault_key_save(struct vault_work *w, struct vault_key *k);
 /* Validates the settings of a new key and assigns them to k. */
 bool vault_key_init_settings(struct vault_work *w, struct vault_key *k, json_t *settings);

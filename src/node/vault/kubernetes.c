@@ -26,7 +26,7 @@ static bool has_reviewer(json_t *config, const struct vault_key *reviewer)
 static bool save_reviewer(struct vault_work *w, struct vault_key *k)
 {
     const char *token = jsonr_get_string(w->in, "token_reviewer_jwt");
-    struct vault_material m = { .key = span_of(token, strcspn(token, " \r\n")) };
+    struct vault_key_material m = { .key = span_of(token, strcspn(token, " \r\n")) };
     if (!m.key.len) {
         json_object_set_new(w->in, "no_reviewer", json_true());
         vault_remove(w, k->at);
@@ -142,7 +142,7 @@ static bool request_review(struct vault_work *w, json_t *config, json_t *role,
         vault_autorelease(w, json_pack("{ssssso}", "apiVersion", "authentication.k8s.io/v1", "kind",
                                        "TokenReview", "spec", spec));
     bool local = !jsonr_get_bool(config, "disable_local_ca_jwt");
-    struct vault_material m = { .key = span_text(jwt) };
+    struct vault_key_material m = { .key = span_text(jwt) };
     struct vault_key reviewer;
     if (!load_reviewer(w, &reviewer) ||
         (has_reviewer(config, &reviewer) &&
@@ -195,7 +195,7 @@ bool vault_on_kubernetes_login(struct vault_work *w)
         return false;
     if (r->fetch.request.url)
         return on_review_result(w, &r->fetch, claims, &l);
-    if (json_array_size(pems) && !vault_verify_signature(w, &r->signature, pems, ""))
+    if (json_array_size(pems) && !vault_jwt_verify_signature(w, &r->signature, pems, ""))
         return false;
     if (json_array_size(pems) && !r->signature.valid)
         return reject_login(w, "permission denied");

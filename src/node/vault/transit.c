@@ -30,7 +30,7 @@ struct operation {
     struct crypto_options options;
     struct item *items;
     size_t n;
-    struct vault_kept kept; /* valid only while the items are prepared */
+    struct vault_archived_versions kept; /* valid only while the items are prepared */
 };
 
 static bool is_cipher(enum vault_op op)
@@ -45,7 +45,7 @@ static const char *encrypt_item(const struct operation *b, const struct key_use 
 {
     struct buf nonce;
     if (b->type->family == CRYPTO_RSA)
-        return crypto_rsa_oaep(b->type, u->key, true, plain, out)
+        return crypto_rsa_oaep_encrypt_or_decrypt(b->type, u->key, true, plain, out)
                    ? NULL
                    : "message too long for RSA key size";
     buf_open(&nonce, out->alloc);
@@ -65,7 +65,7 @@ static const char *encrypt_item(const struct operation *b, const struct key_use 
 static const char *decrypt_with(const struct key_use *u, struct span ciphertext, struct buf *out)
 {
     if (u->type->family == CRYPTO_RSA)
-        return crypto_rsa_oaep(u->type, u->key, false, ciphertext, out)
+        return crypto_rsa_oaep_encrypt_or_decrypt(u->type, u->key, false, ciphertext, out)
                    ? NULL
                    : "failed to RSA decrypt the ciphertext";
     if (ciphertext.len < CRYPTO_NONCE)
@@ -180,7 +180,7 @@ static void bind_old_version(struct vault_work *w, const struct vault_key *k, st
 static const char *prepare_use(struct vault_work *w, const struct vault_key *k, json_t *in,
                                bool by_hmac, struct key_use *u)
 {
-    struct vault_material m;
+    struct vault_key_material m;
     struct span context;
     const char *why = vault_key_decrypt_material(w, k, u->version, &m);
     if (why || (why = vault_decode_base64(w, jsonr_get_string(in, "context"), &context)) ||
@@ -287,7 +287,7 @@ static const char *prepare_proof(struct vault_work *w, const struct vault_key *k
     while (text.len && memchr("\r\n", text.data[text.len - 1], 2))
         text.len--;
     buf_open(&decoded, w->arena->alloc);
-    bool good = base64_decode_any(text, &decoded);
+    bool good = base64_decode_standard_or_url(text, &decoded);
     it->proof = vault_move_buf_to_arena(w->arena, &decoded);
     return good ? prepare_reads(w, k, b, in, it)
                 : VAULT_TEXT(w, "invalid %s: could not decode base64", field);

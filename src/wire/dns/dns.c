@@ -558,7 +558,8 @@ enum dns_code dns_copy_reply(struct dns_answer *a, struct span reply)
     return code;
 }
 
-void dns_copy_addresses(struct dns_answer *a, struct span reply, size_t name_at, uint32_t limit)
+void dns_copy_addresses_from_recursor_reply(struct dns_answer *a, struct span reply, size_t name_at,
+                                            uint32_t limit)
 {
     struct record r = { .end = question_end(reply) };
     uint8_t name[DNS_NAME_MAX], owner[DNS_NAME_MAX];

@@ -182,4 +182,5 @@ enum dns_code dns_copy_reply(struct dns_answer *a, struct span reply);
 /* Appends the CNAME chain from a recursor's valid reply, and at most `limit` (0 for all) of the
  * addresses that it leads to. The chain starts at the reply's question name, which is at offset
  * name_at in the response. */
-void dns_copy_addresses(struct dns_answer *a, struct span reply, size_t name_at, uint32_t limit);
+void dns_copy_addresses_from_recursor_reply(struct dns_answer *a, struct span reply, size_t name_at,
+                                            uint32_t limit);

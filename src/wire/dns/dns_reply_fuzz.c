@@ -14,7 +14,7 @@ static void answer(const struct dns_question *q, struct span reply, size_t most)
     dns_begin_response(&a, q, room, most);
     CHECK(dns_finish_response(&a, dns_copy_reply(&a, reply)) <= most);
     dns_begin_response(&a, q, room, most);
-    dns_copy_addresses(&a, reply, DNS_QUESTION_AT, 0);
+    dns_copy_addresses_from_recursor_reply(&a, reply, DNS_QUESTION_AT, 0);
     size_t len = dns_finish_response(&a, DNS_OK);
     CHECK(len <= most);
     dns_format_response(&text, span_of(room, len));

@@ -309,7 +309,7 @@ TEST(dns_checks_replies)
         EXPECT((dns_check_reply(query, span_of(good.data, len)) == DNS_REPLY_GOOD) ==
                (len == good.len));
     dns_begin_response(&a, &q, room, sizeof(room));
-    dns_copy_addresses(&a, good, DNS_QUESTION_AT, 0);
+    dns_copy_addresses_from_recursor_reply(&a, good, DNS_QUESTION_AT, 0);
     EXPECT(strcmp(dns_format_response(&text, span_of(room, dns_finish_response(&a, DNS_OK))),
                   "0 aa q a.B A; an a.B CNAME c.b; an c.b A 1.2.3.4") == 0);
 }

@@ -145,7 +145,7 @@ static enum err read_bytes(struct reading *r, const struct pb_shape_field *f, js
         return refuse(r, f->name, "must be a string");
     } else if (f->type == PB_IS_STRING) {
         buf_span(r->out, text);
-    } else if (!base64_decode_any(text, r->out)) {
+    } else if (!base64_decode_standard_or_url(text, r->out)) {
         return refuse(r, f->name, "must be bytes in base64");
     }
     end_bytes(r, start);

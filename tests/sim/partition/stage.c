@@ -271,7 +271,8 @@ int port_in(int m, int instance, const char *service)
     char id = (char)('0' + instance);
     struct catalog_key_parts at = { SPAN("default"), span_text(service), span_text(home->address),
                                     span_of(&id, 1) };
-    const struct catalog_instance *i = catalog_find_by_key(registry_catalog(member(m)->node), &at);
+    const struct catalog_instance *i =
+        catalog_find_instance_by_key(registry_catalog(member(m)->node), &at);
     return !i || i->hidden ? ABSENT : catalog_instance_status(i) > CATALOG_WARNING ? OUT : i->port;
 }
 

@@ -120,9 +120,9 @@ static void second_source_is_behind(void)
     world.links[A][B].delay_ms = 500;
     UNTIL(region_is_catching_up(site_state(B), 1));
     cut(A, B);
-    uint64_t jumps = region_vector_reset_count(site_state(B));
+    uint64_t jumps = region_get_version_vector_reset_count(site_state(B));
     mend(B, C);
-    UNTIL(region_vector_reset_count(site_state(B)) != jumps);
+    UNTIL(region_get_version_vector_reset_count(site_state(B)) != jumps);
     HOLDS(region_is_catching_up(site_state(B), 1) && shown(B, "r/later") < 0);
     settle();
     HOLDS(shown(B, "r/later") == later);
@@ -219,7 +219,7 @@ static void old_origin_after_expulsion(void)
     HOLDS(!remove_region(A, C, false));
     run(1000);
     int k = put(C, "r/k");
-    const struct region_written *r = &site_stored(C, 1, old, 1, true)->record;
+    const struct region_applied_record *r = &site_stored(C, 1, old, 1, true)->record;
     struct request send = {
         .type = REQUEST_REGION,
         .region = { .kind = REGION_DO_RECORD, .group = 1, .origin = old, .bytes = r->bytes }
@@ -228,7 +228,7 @@ static void old_origin_after_expulsion(void)
     HOLDS(region_count_lost_records(site_state(A), 1,
                                     region_applied_version_vector(site_state(C), 1)) == 1);
     settle();
-    HOLDS(regions_removal_reason(site_table(C)) == REGION_END_REMOVED &&
+    HOLDS(regions_local_region_removal_reason(site_table(C)) == REGION_END_REMOVED &&
           try_put(C, "r/k") == ERR_REGION_ABSENT);
     HOLDS(!change(C, (struct region_change){ .kind = REGION_CHANGE_REJOIN }));
     settle();
@@ -452,7 +452,7 @@ static void loose_heartbeats(void)
 static void send_records(uint64_t first, uint64_t last)
 {
     for (uint64_t number = first; number <= last; number++) {
-        const struct region_written *r = &site_stored(B, 1, origin(B), number, true)->record;
+        const struct region_applied_record *r = &site_stored(B, 1, origin(B), number, true)->record;
         site_command(A, (struct region_command){ .kind = REGION_DO_RECORD,
                                                  .group = 1,
                                                  .origin = r->origin,
@@ -569,7 +569,7 @@ static void repeated_request(void)
     int64_t revision = site_request(A, r).revision;
     site_checkpoint(A);
     HOLDS(site_request(A, r).err == ERR_REGION_REPEATED &&
-          region_find_request_revision(site_state(A), id) == revision);
+          region_find_revision_by_request_id(site_state(A), id) == revision);
     HOLDS(!move_home(A, "h/", B));
     settle();
     HOLDS(site_request(B, r).err == ERR_REGION_REPEATED);

@@ -73,7 +73,7 @@ static void quorum_three_outcomes(void)
     struct client *soon = await(begin_write(A, "h/q")), *late = await(begin_write(A, "r/u"));
     HOLDS(soon->outcome == REGION_QUORUM_UNKNOWN && late->outcome == REGION_QUORUM_UNREACHABLE);
     settle();
-    HOLDS(region_find_request_revision(site_state(B), soon->id) && shown(A, "r/u") < 0);
+    HOLDS(region_find_revision_by_request_id(site_state(B), soon->id) && shown(A, "r/u") < 0);
 }
 
 static void quorum_outlives_its_region(void)

@@ -87,9 +87,9 @@ static void deletion_meets_a_lagging_source(void)
     mend(A, C);
     mend(B, C);
     world.links[C][B].slow = true;
-    UNTIL(regions_removal_reason(site_table(C)));
+    UNTIL(regions_local_region_removal_reason(site_table(C)));
     HOLDS(!change(C, (struct region_change){ .kind = REGION_CHANGE_REJOIN }));
-    UNTIL(!regions_removal_reason(site_table(C)));
+    UNTIL(!regions_local_region_removal_reason(site_table(C)));
     isolate(A);
     run(8000);
     HOLDS(shown(B, "r/k") < 0 && has_conflict(C, deletion, "expelled"));
@@ -177,7 +177,7 @@ static void restored_after_removal(bool rejoined)
         if (round)
             site_set_back(C, true);
         settle();
-        if (regions_removal_reason(site_table(C)))
+        if (regions_local_region_removal_reason(site_table(C)))
             HOLDS(!change(C, (struct region_change){ .kind = REGION_CHANGE_REJOIN }));
         settle();
     }
@@ -593,7 +593,7 @@ static void restamp_keeps_writes_under_a_new_leader(void)
 
 static uint64_t timestamp_at_b(const char *key)
 {
-    return region_get_key_entry(site_state(B), span_text(key)).hlc;
+    return region_get_key_replication_metadata(site_state(B), span_text(key)).hlc;
 }
 
 /* Drafts compare the timestamps of different keys. */

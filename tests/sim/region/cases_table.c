@@ -16,7 +16,7 @@ static const struct region_table *table(int i)
     return regions_current_table(site_table(i));
 }
 
-static const struct region_rule *rule(int i, const char *prefix)
+static const struct region_prefix_rule *rule(int i, const char *prefix)
 {
     return region_get_prefix_rule(table(i), span_text(prefix));
 }

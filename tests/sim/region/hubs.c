@@ -23,14 +23,14 @@ static void choose(int i, struct subscription *s, struct region_offer *offers, u
     for (int j = 0; j < SITES; j++)
         offers[j].has =
             region_vector_get(region_applied_version_vector(site_state(j), s->group), s->origin);
-    struct region_choice c = { .hubs = world.hubs,
-                               .self = site_name(i),
-                               .writer = writer < 0 ? SPAN_NONE : t->regions[writer].name,
-                               .offers = offers,
-                               .n = SITES,
-                               .source = s->source,
-                               .received = offers[i].has,
-                               .last = last };
+    struct region_relay_candidates c = { .hubs = world.hubs,
+                                         .self = site_name(i),
+                                         .writer = writer < 0 ? SPAN_NONE : t->regions[writer].name,
+                                         .offers = offers,
+                                         .n = SITES,
+                                         .source = s->source,
+                                         .received = offers[i].has,
+                                         .last = last };
     s->source = region_relay_choose_source(&s->relay, &c, world.now_ms);
 }
 
@@ -46,9 +46,9 @@ static void choose_in(int i, uint32_t group)
                                    .heard = world.now_ms - world.links[j][i].heard_ms <= AWAY_MS };
     for (const struct region_info *r = t->regions; r < t->regions + t->n_regions; r++)
         if (r->origin != regions_local_writer_id(site_table(i)) &&
-            region_in_group(t, r->name, group))
+            region_is_in_replication_group(t, r->name, group))
             choose(i, hubs_subscription(i, group, r->origin), offers, UINT64_MAX);
-    for (const struct region_ended *e = t->ended; e < t->ended + t->n_ended; e++)
+    for (const struct region_retired_writer *e = t->ended; e < t->ended + t->n_ended; e++)
         if (e->group == group)
             choose(i, hubs_subscription(i, group, e->origin), offers, e->last);
 }

@@ -54,7 +54,7 @@ static uint64_t turn_now(int i, const char *key)
     const struct region_table *t = regions_current_table(site_table(i));
     for (size_t j = 0; t && j < t->n_rules; j++)
         if (span_starts(span_text(key), t->rules[j].prefix))
-            return regions_get_home(site_table(i), &t->rules[j]).turn;
+            return regions_get_home_region_status(site_table(i), &t->rules[j]).turn;
     return 0;
 }
 
@@ -79,7 +79,8 @@ static struct kv_op plan(int i, struct write *w, const char *text, struct span n
 /* During a comparison a client sees values and deletions that the vector does not cover. */
 static int entry_shown(int i, int key)
 {
-    struct region_entry e = region_get_key_entry(site_state(i), span_text(world.keys[key]));
+    struct region_key_metadata e =
+        region_get_key_replication_metadata(site_state(i), span_text(world.keys[key]));
     for (int w = 0; e.tombstone && w < world.n_writes; w++)
         if (world.writes[w].hlc == e.hlc && world.writes[w].origin == e.origin)
             return w;
@@ -132,7 +133,7 @@ void oracle_applied(int i, const struct kv_change *changes, size_t n)
     }
 }
 
-void oracle_record(int i, const struct region_written *written)
+void oracle_record(int i, const struct region_applied_record *written)
 {
     struct write_set *known = &world.sites[i].disk.known;
     struct region_record r;
@@ -264,7 +265,7 @@ static bool pair_at_rest(int i, int j, uint32_t group)
 {
     const struct region_vector *applied = region_applied_version_vector(site_state(i), group);
     struct region_sync_status status = region_sync_status(world.sites[i].sync);
-    struct region_move due;
+    struct region_home_move due;
     return !region_is_catching_up(site_state(i), group) &&
            !region_count_tombstones(site_state(i)) &&
            !regions_find_due_home_move(site_table(i), &due) &&
@@ -289,8 +290,9 @@ static bool all_pairs(bool (*holds)(int i, int j, uint32_t group))
 bool at_rest(void)
 {
     for (int i = 0; i < world.n_sites; i++) {
-        if (world.sites[i].alive && (regions_proposed_table(site_table(i)) ||
-                                     regions_removal_reason(site_table(i)) == REGION_END_EXPELLED))
+        if (world.sites[i].alive &&
+            (regions_proposed_table(site_table(i)) ||
+             regions_local_region_removal_reason(site_table(i)) == REGION_END_EXPELLED))
             return false;
     }
     return all_pairs(pair_at_rest);
@@ -313,8 +315,8 @@ static bool pair_equal(int i, int j, uint32_t group)
 {
     for (int k = 0; k < world.n_keys; k++) {
         struct span key = span_text(world.keys[k]);
-        struct region_entry x = region_get_key_entry(site_state(i), key),
-                            y = region_get_key_entry(site_state(j), key);
+        struct region_key_metadata x = region_get_key_replication_metadata(site_state(i), key),
+                                   y = region_get_key_replication_metadata(site_state(j), key);
         MUST(shown(i, world.keys[k]) == world.sites[i].disk.mirror[k] - 1, "P17");
         /* While a region is removed, one region may hold a tombstone that another has dropped. */
         bool stamps_differ =
@@ -340,17 +342,19 @@ static void trace_site(int i)
 {
     const struct regions *t = site_table(i);
     trace("%c: origin %04x, out %d, renewing %d, proposal %d awaits %x, %zu tombstones", 'a' + i,
-          (unsigned)regions_local_writer_id(t) & 0xffff, regions_removal_reason(t),
+          (unsigned)regions_local_writer_id(t) & 0xffff, regions_local_region_removal_reason(t),
           regions_writer_id_change_reason(t), regions_proposed_table(t) != NULL,
-          regions_pending_ack_mask(t), region_count_tombstones(site_state(i)));
+          regions_get_mask_of_missing_table_acks(t), region_count_tombstones(site_state(i)));
     for (uint32_t group = 1; group <= GROUPS; group++) {
         const struct region_vector *v = region_applied_version_vector(site_state(i), group);
         for (size_t j = 0; j < v->n; j++)
             trace("     %u/%04x:%d chain %04x, comparing %d, joining %d", group,
                   (unsigned)v->items[j].origin & 0xffff, (int)v->items[j].number,
-                  (unsigned)region_last_chain_hash(site_state(i), group, v->items[j].origin) &
+                  (unsigned)region_get_hash_of_applied_records(site_state(i), group,
+                                                               v->items[j].origin) &
                       0xffff,
-                  region_is_catching_up(site_state(i), group), regions_is_joining(t, group));
+                  region_is_catching_up(site_state(i), group),
+                  regions_local_region_is_joining_group(t, group));
     }
 }
 

@@ -48,7 +48,7 @@ static void answer_polls(int i, int asker)
             q->list.items[at] = q->list.items[--q->list.n];
 }
 
-void quorum_on_vote(int i, int from, struct message m)
+void replication_on_quorum_vote(int i, int from, struct message m)
 {
     for (struct client *c = world.clients; c < world.clients + world.n_clients; c++)
         if (c->quorum && c->site == i)
@@ -163,9 +163,9 @@ struct client *quorum_request(int i, const char *text, struct client how)
     struct kv_op op = c->reads         ? (struct kv_op){ .type = KV_OP_RANGE, .range.key = key }
                       : text[0] == '-' ? (struct kv_op){ .type = KV_OP_DELETE, .del.key = key }
                                        : (struct kv_op){ .type = KV_OP_PUT, .put.key = key };
-    struct region_need need = region_quorum_requirement_for_op(site_state(i), &op);
+    struct region_quorum_requirement need = region_quorum_requirement_for_op(site_state(i), &op);
     c->quorum = region_quorum_open(world.sites[i].sync, &voters, 1,
-                                   c->whole ? (struct region_need){ 0 } : need,
+                                   c->whole ? (struct region_quorum_requirement){ 0 } : need,
                                    c->reads ? NULL : c->id, world.now_ms);
     trace("%c: quorum request %d begins", 'a' + i, world.n_clients - 1);
     step(c);

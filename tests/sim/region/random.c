@@ -118,7 +118,7 @@ static void strike(enum disaster disaster, int victim)
 
 static bool names(const struct region_table *t, int i)
 {
-    return t && region_find(t, site_name(i)) >= 0;
+    return t && region_find_index_by_name(t, site_name(i)) >= 0;
 }
 
 /* What an operator does about it, at region i. */

@@ -32,7 +32,7 @@ struct write {
 /* A record in an outbox, which is a list back from the newest. Backups share its tail. */
 struct stored {
     const struct stored *before;
-    struct region_written record;
+    struct region_applied_record record;
     uint64_t after;
 };
 
@@ -88,7 +88,7 @@ struct client {
 struct site {
     struct machine machine, twin; /* twin: a member that came by a checkpoint */
     struct region_sync *sync;
-    struct region_source *sources[SITES];
+    struct anti_entropy_server *sources[SITES];
     struct write_set pinned[SITES]; /* what each source knew when it pinned itself */
     struct queue log;
     struct disk disk, backup_disk;
@@ -206,7 +206,7 @@ int put(int i, const char *key);
 int shown(int i, const char *key);                    /* the write whose value it has; -1 */
 bool has_conflict(int i, int write, const char *why); /* why NULL: any */
 void oracle_applied(int i, const struct kv_change *changes, size_t n);
-void oracle_record(int i, const struct region_written *w);
+void oracle_record(int i, const struct region_applied_record *w);
 void oracle_joined(int i, uint32_t group);
 void oracle_disk_lost(int i, const struct write_set *left);
 void oracle_step(void);
@@ -235,7 +235,7 @@ struct subscription *hubs_subscription(int i, uint32_t group, uint64_t origin);
 /* how: its first four members. */
 struct client *quorum_request(int i, const char *text, struct client how);
 void quorum_random(int i);
-void quorum_on_vote(int i, int from, struct message m);
+void replication_on_quorum_vote(int i, int from, struct message m);
 void quorum_tick(int i);
 void quorum_abort(int i);
 void quorum_check_end(void);

@@ -37,7 +37,7 @@ uint32_t site_groups(int i)
 bool site_in(int i, uint32_t group)
 {
     const struct region_table *t = regions_current_table(site_table(i));
-    return world.sites[i].alive && t && region_in_group(t, site_name(i), group);
+    return world.sites[i].alive && t && region_is_in_replication_group(t, site_name(i), group);
 }
 
 /* ---- the outbox ---- */
@@ -75,16 +75,17 @@ static void fill_outbox(int i)
 {
     struct site *site = &world.sites[i];
     size_t n;
-    const struct region_written *w = region_get_applied_records(site_state(i), &n);
-    for (size_t j = 0;
-         site->jumps != region_vector_reset_count(site_state(i)) && j < site->disk.n_streams; j++) {
+    const struct region_applied_record *w = region_get_applied_records(site_state(i), &n);
+    for (size_t j = 0; site->jumps != region_get_version_vector_reset_count(site_state(i)) &&
+                       j < site->disk.n_streams;
+         j++) {
         struct stream *s = &site->disk.streams[j];
         uint64_t applied =
             region_vector_get(region_applied_version_vector(site_state(i), s->group), s->origin);
         while (s->newest && s->newest->record.number > applied)
             s->newest = s->newest->before;
     }
-    site->jumps = region_vector_reset_count(site_state(i));
+    site->jumps = region_get_version_vector_reset_count(site_state(i));
     for (; n > 0; n--, w++) {
         struct stream *s = stream_of(i, w->group, w->origin);
         struct stored *r = ARENA_NEW(&world.arena, struct stored);
@@ -373,7 +374,7 @@ void site_set_back(int i, bool restored)
     step_down(i);
     load(&s->machine, s->backup);
     s->disk = s->backup_disk;
-    s->jumps = region_vector_reset_count(site_state(i));
+    s->jumps = region_get_version_vector_reset_count(site_state(i));
     if (restored) {
         s->disk.n_streams = 0;
         s->cluster = prng_next(&world.random);

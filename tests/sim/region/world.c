@@ -131,8 +131,8 @@ static bool knows(int i, int other)
 {
     const struct region_table *t = regions_current_table(site_table(i)),
                               *next = regions_proposed_table(site_table(i));
-    return (t && region_find(t, site_name(other)) >= 0) ||
-           (next && region_find(next, site_name(other)) >= 0);
+    return (t && region_find_index_by_name(t, site_name(other)) >= 0) ||
+           (next && region_find_index_by_name(next, site_name(other)) >= 0);
 }
 
 static void speak(int from, int to)
@@ -167,10 +167,11 @@ static void deliver(int from, int to, struct message m)
         if (err)
             trace("%c: word of %c: %s", 'a' + to, 'a' + from, err_code(err));
         if (news)
-            site_queue(to, (struct region_command){
-                               .kind = REGION_DO_GOSSIP,
-                               .number = region_sync_find_groups_that_may_fork(s->sync, m.bytes),
-                               .bytes = m.bytes });
+            site_queue(to,
+                       (struct region_command){
+                           .kind = REGION_DO_GOSSIP,
+                           .number = region_sync_find_possibly_diverged_groups(s->sync, m.bytes),
+                           .bytes = m.bytes });
     } else if (m.kind == BEAT) {
         CHECK(region_sync_on_heartbeat(s->sync, site_name(from), m.bytes, world.now_ms) == ERR_OK);
         region_sync_set_heartbeat_time(s->sync, site_name(from), m.sent_ms);
@@ -179,7 +180,7 @@ static void deliver(int from, int to, struct message m)
     } else if (m.kind == POLL) {
         VEC_PUSH(&world.links[from][to].polls.list, &world.heap, m);
     } else if (m.kind == VOTE) {
-        quorum_on_vote(to, from, m);
+        replication_on_quorum_vote(to, from, m);
     } else if (m.kind == QUESTION) {
         if (m.bytes.data[0] == QUESTION_OPEN)
             world.sites[from].pinned[to] = s->disk.known;
@@ -194,26 +195,28 @@ static uint64_t last_applied(const void *state, uint32_t group, uint64_t origin)
     return region_vector_get(region_applied_version_vector(state, group), origin);
 }
 
-/* Asks region_check_record_admission as a leader does, both with and without other records in
- * flight. */
-static enum region_admission admit(int to, const struct region_written *w,
+/* Asks region_admit_remote_record_to_raft_log as a leader does, both with and without other records
+ * in flight. */
+static enum region_admission admit(int to, const struct region_applied_record *w,
                                    const struct region_record *r)
 {
     const struct region_state *s = site_state(to);
-    struct region_arrival a = { w->group, w->origin, w->chain, r, site_wall_ms(to), NULL, s };
-    enum region_admission idle = region_check_record_admission(s, &a);
+    struct region_received_record a = {
+        w->group, w->origin, w->chain, r, site_wall_ms(to), NULL, s
+    };
+    enum region_admission idle = region_admit_remote_record_to_raft_log(s, &a);
     bool due =
         region_predict_record_outcome(s, w->group, w->origin, w->chain, r) == REGION_APPLIED &&
         !region_clock_skew_wait_ms(s, r->hlc, a.wall_ms);
     a.proposed = last_applied;
     MUST(due == (idle == REGION_PROPOSE) &&
-             (!due || region_check_record_admission(s, &a) == REGION_PROPOSE),
+             (!due || region_admit_remote_record_to_raft_log(s, &a) == REGION_PROPOSE),
          "P16");
     return idle;
 }
 
 /* Records go into the log whether or not they are due: the state machine must judge. */
-static void stream(int from, int to, uint32_t group, struct region_dot has)
+static void stream(int from, int to, uint32_t group, struct region_record_id has)
 {
     uint64_t next =
         region_vector_get(region_applied_version_vector(site_state(to), group), has.origin) + 1;
@@ -224,11 +227,11 @@ static void stream(int from, int to, uint32_t group, struct region_dot has)
     for (uint64_t number = next; number <= has.number && number < end; number++) {
         const struct stored *s = site_stored(from, group, has.origin, number, true);
         struct region_record r;
-        if (number == next &&
-            (!s || s->record.chain != region_last_chain_hash(site_state(to), group, has.origin))) {
+        if (number == next && (!s || s->record.chain != region_get_hash_of_applied_records(
+                                                            site_state(to), group, has.origin))) {
             region_sync_on_records_unavailable(world.sites[to].sync, site_name(from), group);
             if (via) {
-                region_relay_on_source_gone(&via->relay, world.now_ms);
+                region_relay_on_records_unavailable(&via->relay, world.now_ms);
                 via->source = -1;
             }
         }
@@ -328,8 +331,8 @@ enum err share(int i, const char *prefix, enum region_kind kind)
 
 enum err move_home(int at, const char *prefix, int to)
 {
-    struct region_move m = { at == to ? REGION_MOVE_FORCE : REGION_MOVE_HAND, span_text(prefix),
-                             site_name(to) };
+    struct region_home_move m = { at == to ? REGION_MOVE_FORCE : REGION_MOVE_HAND,
+                                  span_text(prefix), site_name(to) };
     struct buf b;
     trace("%c: moves %s to %c", 'a' + at, prefix, 'a' + to);
     buf_open(&b, &world.heap);

@@ -65,7 +65,9 @@ static unsigned who_has(struct node *n, int64_t revision)
     for (int i = 0; i < PROGRAMS; i++) {
         CHECK(!rollout_parse_labels_header(span_text(programs[i].who), &memory, &labels));
         struct rollout_view view = rollout_make_client_view(set, kv, revision, labels);
-        in |= (unsigned)is_new(rollout_select_version(&view, key, kv_get(kv, key, revision))) << i;
+        in |= (unsigned)is_new(
+                  rollout_select_key_version_for_client(&view, key, kv_get(kv, key, revision)))
+              << i;
     }
     return in;
 }
@@ -99,7 +101,7 @@ static void check_wave_ends(void)
     memset(&gate, 0, sizeof(gate));
 }
 
-static void check_roster(const struct rollout_roster *roster)
+static void check_roster(const struct rollout_tracked_processes *roster)
 {
     int64_t boots = 0;
     for (int i = 0; i < PROGRAMS; i++)

@@ -75,7 +75,7 @@ static const struct catalog_instance *look(struct host *h, const struct instance
     struct catalog_key_parts place;
     if (!c || !catalog_parse_key(place_of(i, &h->node->turn), CATALOG_SERVICES, &place))
         return NULL;
-    return catalog_find_by_key(c, &place);
+    return catalog_find_instance_by_key(c, &place);
 }
 
 static void say(struct host *h, void *context)

@@ -8,7 +8,7 @@
 enum { LATE_PERCENT = 25, STALL_ONE_IN = 100, STALL_US_MAX = 300000 };
 
 struct mailbox {
-    struct letter *first, **end;
+    struct mailbox_message *first, **end;
 };
 
 struct runner {
@@ -20,14 +20,14 @@ struct runner {
     struct runner *next;
 };
 
-void mailbox_post(struct mailbox *m, struct letter *l)
+void mailbox_post(struct mailbox *m, struct mailbox_message *l)
 {
     l->next = NULL;
     *(m->first ? m->end : &m->first) = l;
     m->end = &l->next;
 }
 
-struct letter *mailbox_peek(struct mailbox *m)
+struct mailbox_message *mailbox_peek(struct mailbox *m)
 {
     return m->first;
 }

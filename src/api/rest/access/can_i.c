@@ -170,7 +170,7 @@ const char *can_i_quote_names(const struct span *names, size_t n, struct arena *
 void can_i_encode_response(const struct can_i_query *q, const struct can_i_result *r,
                            struct arena *arena, struct http_answer *out)
 {
-    struct jsonw *w = http_json_begin(arena);
+    struct jsonw *w = http_begin_json_response(arena);
     jsonw_put_bool(w, "allowed", r->allowed);
     jsonw_put_text(w, "user", q->user);
     jsonw_put_text(w, "verb", q->verb);
@@ -183,5 +183,5 @@ void can_i_encode_response(const struct can_i_query *q, const struct can_i_resul
     jsonw_put_string(w, "reason", r->reason);
     if (r->remedy)
         jsonw_put_string(w, "remedy", r->remedy);
-    http_json_end(w, 200, arena, out);
+    http_finish_json_response(w, 200, arena, out);
 }

@@ -4,7 +4,7 @@
 #include "api/rest/rest_int.h"
 #include "api/rest/admin/figures.h"
 
-struct rest_figures {
+struct rest_time_series {
     struct buf out;
     struct jsonw w;
     struct arena *arena;
@@ -18,10 +18,10 @@ enum err rest_read_figures(const struct http_request *http, struct arena *arena,
     return http->query.len ? ERR_BAD_REQUEST : ERR_OK;
 }
 
-struct rest_figures *rest_time_series_begin(uint64_t member, int64_t step_ms, int64_t until_ms,
-                                            struct arena *arena)
+struct rest_time_series *rest_time_series_begin(uint64_t member, int64_t step_ms, int64_t until_ms,
+                                                struct arena *arena)
 {
-    struct rest_figures *f = ARENA_NEW(arena, struct rest_figures);
+    struct rest_time_series *f = ARENA_NEW(arena, struct rest_time_series);
     char id[20];
     f->arena = arena;
     snprintf(id, sizeof(id), "%016llx", (unsigned long long)member);
@@ -35,7 +35,8 @@ struct rest_figures *rest_time_series_begin(uint64_t member, int64_t step_ms, in
     return f;
 }
 
-void rest_time_series_add(struct rest_figures *f, const char *name, const double *values, size_t n)
+void rest_time_series_add(struct rest_time_series *f, const char *name, const double *values,
+                          size_t n)
 {
     char text[40];
     jsonw_put_array(&f->w, name);
@@ -46,7 +47,7 @@ void rest_time_series_add(struct rest_figures *f, const char *name, const double
     jsonw_array_end(&f->w);
 }
 
-void rest_time_series_respond(struct rest_figures *f, struct http_answer *out)
+void rest_time_series_respond(struct rest_time_series *f, struct http_answer *out)
 {
     jsonw_object_end(&f->w);
     jsonw_object_end(&f->w);

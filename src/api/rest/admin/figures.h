@@ -6,8 +6,9 @@
  * Builds the response of /v1/figures one time series at a time. A value of NAN marks a missing
  * sample.
  */
-struct rest_figures;
-struct rest_figures *rest_time_series_begin(uint64_t member, int64_t step_ms, int64_t until_ms,
-                                            struct arena *arena);
-void rest_time_series_add(struct rest_figures *f, const char *name, const double *values, size_t n);
-void rest_time_series_respond(struct rest_figures *f, struct http_answer *out);
+struct rest_time_series;
+struct rest_time_series *rest_time_series_begin(uint64_t member, int64_t step_ms, int64_t until_ms,
+                                                struct arena *arena);
+void rest_time_series_add(struct rest_time_series *f, const char *name, const double *values,
+                          size_t n);
+void rest_time_series_respond(struct rest_time_series *f, struct http_answer *out);

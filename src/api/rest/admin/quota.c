@@ -28,7 +28,7 @@ static const char *read_member(const char *name, const json_t *value, struct lim
 }
 
 static enum err read_body(struct span body, struct arena *arena, struct limit_rule *out,
-                          struct config_faults *faults, const char **detail)
+                          struct config_errors *faults, const char **detail)
 {
     char *why = arena_alloc(arena, JSONR_WHY_MAX);
     const char *name;
@@ -139,7 +139,7 @@ void rest_answer_quota(const struct rest_call *call, const struct kv *kv, const 
                        struct arena *arena, struct http_answer *out)
 {
     (void)kv;
-    struct jsonw *w = http_json_begin(arena);
+    struct jsonw *w = http_begin_json_response(arena);
     if (reply->type == REQUEST_LIMIT_LIST) {
         list_write(w, reply->limits);
     } else if (reply->type == REQUEST_LIMIT_SET) {
@@ -148,5 +148,5 @@ void rest_answer_quota(const struct rest_call *call, const struct kv *kv, const 
         CHECK(reply->type == REQUEST_LIMIT_DELETE);
         jsonw_put_bool(w, "deleted", true);
     }
-    http_json_end(w, 200, arena, out);
+    http_finish_json_response(w, 200, arena, out);
 }

@@ -194,7 +194,7 @@ static bool read_sharing(struct span policy, struct region_rest_request *a)
     a->kind = span_is(policy, "home") ? REGION_HOME : REGION_REPLICATED;
     if (a->kind == REGION_HOME || span_is(policy, "last-writer"))
         return true;
-    while (a->type < REGION_TYPES && !span_is(policy, region_type_name(a->type)))
+    while (a->type < REGION_TYPES && !span_is(policy, region_merge_policy_name(a->type)))
         a->type++;
     return a->type < REGION_TYPES;
 }

@@ -54,7 +54,7 @@ struct region_rest_request {
     struct span *list; /* Peer addresses for REGIONS_ADD, or region names for REGIONS_SHARE. */
     size_t n_list;
     uint8_t kind;                 /* enum region_kind; used by REGIONS_SHARE */
-    uint8_t type;                 /* enum region_type; used by REGIONS_SHARE */
+    uint8_t type;                 /* enum region_merge_policy; used by REGIONS_SHARE */
     struct span webhook;          /* conflict webhook URL; used by REGIONS_SHARE */
     struct span address, service; /* used by REGIONS_EXPLAIN */
     bool force, dry_run;
@@ -121,11 +121,11 @@ struct span session_encode_tokens(const struct session *s, struct arena *arena);
  * users. */
 bool rest_needs_home_region(const struct rest_call *c);
 /* True if the route accesses plain key-value keys (/v1/keys). c->request then holds those keys. */
-bool rest_accesses_plain_keys(const struct rest_call *c);
+bool rest_is_raw_kv_request(const struct rest_call *c);
 /* True for a write with a version precondition on a key that several regions can write. That
  * version includes a hash of the key's value, so the member must catch up before it checks the
  * precondition. */
-bool rest_version_check_must_read_value(const struct rest_call *c);
+bool rest_version_precondition_needs_catch_up(const struct rest_call *c);
 /* True if the request writes nothing but flags whose new definitions are switched off. */
 bool rest_request_only_disables_flags(const struct rest_call *c, struct arena *arena);
 /* True if a degraded region rejects this request to shed load. Config lists are not rejected,

@@ -58,7 +58,7 @@ void rest_answer_status(const struct rest_call *call, const struct kv *kv,
                         const struct reply *reply, struct arena *arena, struct http_answer *out)
 {
     (void)call, (void)kv;
-    struct jsonw *w = http_json_begin(arena);
+    struct jsonw *w = http_begin_json_response(arena);
     jsonw_put_string(w, "etcd_version", reply->status.version);
     jsonw_put_number(w, "revision", reply->revision);
     jsonw_put_number(w, "term", (int64_t)reply->status.term);
@@ -68,7 +68,7 @@ void rest_answer_status(const struct rest_call *call, const struct kv *kv,
     jsonw_put_number(w, "live_bytes", reply->status.live_bytes);
     jsonw_put_bool(w, "has_leader", reply->status.leader != 0);
     jsonw_put_bool(w, "nospace", reply->status.nospace);
-    http_json_end(w, 200, arena, out);
+    http_finish_json_response(w, 200, arena, out);
 }
 
 void rest_write_id_field(struct jsonw *w, const char *name, uint64_t id)
@@ -107,7 +107,7 @@ void rest_answer_cluster(const struct rest_call *call, const struct kv *kv,
                          const struct reply *reply, struct arena *arena, struct http_answer *out)
 {
     (void)call, (void)kv;
-    struct jsonw *w = http_json_begin(arena);
+    struct jsonw *w = http_begin_json_response(arena);
     rest_write_id_field(w, "cluster", reply->members.cluster);
     rest_write_id_field(w, "leader", reply->members.leader);
     jsonw_put_number(w, "term", (int64_t)reply->members.term);
@@ -119,5 +119,5 @@ void rest_answer_cluster(const struct rest_call *call, const struct kv *kv,
     for (size_t i = 0; i < reply->members.n; i++)
         member_write(w, reply, &reply->members.items[i]);
     jsonw_array_end(w);
-    http_json_end(w, 200, arena, out);
+    http_finish_json_response(w, 200, arena, out);
 }

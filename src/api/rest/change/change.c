@@ -83,7 +83,7 @@ void change_write(struct jsonw *w, const struct change_set *c, struct arena *are
 void change_plan_answer(const struct change_set *c, const struct kv *kv, struct arena *arena,
                         struct http_answer *out)
 {
-    struct jsonw *w = http_json_begin(arena);
+    struct jsonw *w = http_begin_json_response(arena);
     counts_write(w, c, kv_revision(kv));
     int64_t approvals =
         c->consent && c->consent->as_draft ? draft_required_approvals(c, kv, arena).approvals : 0;
@@ -92,14 +92,14 @@ void change_plan_answer(const struct change_set *c, const struct kv *kv, struct 
         change_set_write_impact_json(w, c, kv, arena);
     change_write(w, c, arena);
     service_write_changes_json(w, c, arena);
-    http_json_end(w, 200, arena, out);
+    http_finish_json_response(w, 200, arena, out);
 }
 
 static void change_answer(const struct rest_call *call, const struct kv *kv,
                           const struct reply *reply, struct arena *arena, struct http_answer *out)
 {
     const struct change_set *c = call->change;
-    struct jsonw *w = http_json_begin(arena);
+    struct jsonw *w = http_begin_json_response(arena);
     counts_write(w, c, reply->revision);
     jsonw_put_array(w, "items");
     for (size_t i = 0; i < told(c); i++) {
@@ -114,7 +114,7 @@ static void change_answer(const struct rest_call *call, const struct kv *kv,
         jsonw_put_bool(w, "truncated", true);
     service_write_changes_json(w, c, arena);
     flag_override_write_warning(w, call, arena);
-    http_json_end(w, call->override_region.len ? 202 : 200, arena, out);
+    http_finish_json_response(w, call->override_region.len ? 202 : 200, arena, out);
 }
 
 void change_problem(const struct change_set *c, struct arena *arena, struct http_answer *out)
@@ -127,18 +127,18 @@ void change_problem(const struct change_set *c, struct arena *arena, struct http
     buf_span(&b, first->pointer);
     buf_format(&b, "%s%s", first->pointer.len ? ": " : "", first->detail);
     const char *detail = arena_take_text(arena, &b);
-    http_build_error_begin(&w, &b, first->err, detail, arena);
+    http_begin_error_response(&w, &b, first->err, detail, arena);
     jsonw_put_array(&w, "errors");
     for (size_t i = 0; i < c->n_faults; i++) {
         jsonw_object(&w);
         jsonw_put_text(&w, "pointer", c->faults[i].pointer);
-        http_put_error_detail(&w, c->faults[i].err, c->faults[i].detail);
+        http_write_error_detail_field(&w, c->faults[i].err, c->faults[i].detail);
         if (c->faults[i].version >= 0)
             jsonw_put_number(&w, "version", c->faults[i].version);
         jsonw_object_end(&w);
     }
     jsonw_array_end(&w);
-    http_build_error_end(&w, &b, first->err, detail, arena, out);
+    http_finish_error_response(&w, &b, first->err, detail, arena, out);
 }
 
 /* ---- for the node ---- */

@@ -42,7 +42,7 @@ void service_parse_txn_changes(struct change_set *c, struct arena *arena);
 void service_write_changes_json(struct jsonw *w, const struct change_set *c, struct arena *arena);
 /* service.c: one of them; its member "kind" is passed over. */
 struct service_request *service_parse_txn_item(const struct jdoc *item, enum service_verb verb,
-                                               struct arena *arena, struct config_faults *faults);
+                                               struct arena *arena, struct config_errors *faults);
 
 /* ---- difference.c ---- */
 

@@ -179,7 +179,7 @@ static enum err read_txn(const struct http_request *http, struct arena *arena,
     *detail = "one transaction takes 120 changes, or 60 with a change_log";
     if (c->list->n > CHANGES_MAX)
         return ERR_CHANGES;
-    c->plan = change_set_plan_listed_changes;
+    c->plan = change_set_plan_from_request_items;
     service_parse_txn_changes(c, arena);
     change_set_parse_items(c, arena);
     change_read_first(call, arena);

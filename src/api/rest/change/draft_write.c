@@ -90,7 +90,7 @@ static void whole_write(struct jsonw *w, const struct rest_call *call, const str
     draft_parse_changes(&c, d, arena);
     draft_load_events(kv, d, arena);
     head_write(w, call, kv, d, arena);
-    draft_write_earlier_authors(w, d, SPAN_NONE);
+    draft_write_earlier_authors_json(w, d, SPAN_NONE);
     approvals_write(w, &c, kv, d, arena);
     events_write(w, d);
     jsonw_name(w, "changes");
@@ -118,9 +118,9 @@ static void answer(const struct rest_call *call, const struct kv *kv, int status
         http_build_error(e, NULL, arena, out);
         return;
     }
-    struct jsonw *w = http_json_begin(arena);
+    struct jsonw *w = http_begin_json_response(arena);
     whole_write(w, call, kv, &d, arena);
-    http_json_end(w, status, arena, out);
+    http_finish_json_response(w, status, arena, out);
 }
 
 void draft_changed(const struct rest_call *call, const struct kv *kv, struct arena *arena,
@@ -160,7 +160,7 @@ static void list(const struct rest_call *call, const struct kv *kv, struct arena
     r.range_end = ask->before ? draft_key(arena, ask->before, "") : kv_prefix_end(r.key, arena);
     enum err e = kv_range(kv, &r, arena, &found);
     CHECK(e == ERR_OK);
-    struct jsonw *w = http_json_begin(arena);
+    struct jsonw *w = http_begin_json_response(arena);
     jsonw_put_array(w, "items");
     struct arena scratch;
     arena_open(&scratch, arena->alloc);
@@ -185,7 +185,7 @@ static void list(const struct rest_call *call, const struct kv *kv, struct arena
     jsonw_array_end(w);
     if (i > 0 && last)
         jsonw_put_number(w, "next_before", last);
-    http_json_end(w, 200, arena, out);
+    http_finish_json_response(w, 200, arena, out);
 }
 
 void draft_told(const struct rest_call *call, const struct kv *kv, struct arena *arena,

@@ -94,7 +94,8 @@ void dry_answer(const struct rest_call *call, const struct kv *kv, struct arena 
     if (!kv_compares_hold(kv, &call->request.txn) || (!puts && !now)) {
         bool asked = call->has_version || call->must_exist || call->create_only;
         if (asked)
-            http_error_with_version(ERR_PRECONDITION, VERSION_NOW, version, arena, out);
+            http_build_error_with_resource_version(ERR_PRECONDITION, VERSION_NOW, version, arena,
+                                                   out);
         else
             http_build_error(not_found_error(call), NULL, arena, out);
         return;

@@ -157,7 +157,7 @@ static void read_first(struct rest_call *c, struct arena *arena)
     }
     struct kv_op *look = ARENA_NEW(arena, struct kv_op);
     look->type = KV_OP_RANGE;
-    look->range = (struct kv_range){ .key = import_key_prefix(c->change, arena),
+    look->range = (struct kv_range){ .key = import_get_target_key_prefix(c->change, arena),
                                      .limit = 1,
                                      .keys_only = true };
     look->range.range_end = kv_prefix_end(look->range.key, arena);

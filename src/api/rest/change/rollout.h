@@ -42,11 +42,12 @@ bool rest_subscription_in_rollout(const struct delivery_scope *s, const struct r
  * between the states `before` and `after`. It examines the keys in `changes` and the keys that are
  * being rolled out. If `anew` is set, the keys being rolled out are sent even if their values are
  * unchanged. */
-struct push_step {
+struct rollout_update_input {
     struct rollout_view before, after;
     const struct kv_change *const *changes;
     size_t n;
     bool anew;
 };
-bool rest_encode_rollout_update(const struct delivery_scope *s, const struct push_step *step,
-                                struct arena *arena, struct buf *out);
+bool rest_encode_rollout_update(const struct delivery_scope *s,
+                                const struct rollout_update_input *step, struct arena *arena,
+                                struct buf *out);

@@ -17,8 +17,8 @@ static bool may_read(const void *context, struct span key, struct span end)
 void rollout_write_redacted_reason(struct jsonw *w, const struct rest_call *call, const char *name,
                                    struct span text, struct arena *arena)
 {
-    jsonw_put_text_if_set(w, name,
-                          client_error_redact_if_denied(text, may_read, call->world, arena));
+    jsonw_put_text_if_set(
+        w, name, client_error_redact_unless_authorized(text, may_read, call->world, arena));
 }
 
 static void head_write(struct jsonw *w, const struct rest_call *call, const struct rollout *r,
@@ -47,7 +47,7 @@ static void value_write(struct jsonw *w, const char *name, struct span value, ui
 {
     if (w->out->len + value.len <= CHANGE_ANSWER_BYTES_MAX) {
         jsonw_name(w, name);
-        config_write_bare_value(w, value, type);
+        config_write_value_without_type(w, value, type);
     }
 }
 
@@ -128,7 +128,7 @@ static void waves_write(struct jsonw *w, const struct rollout *r, const struct r
 {
     struct rollout_tally tallies[ROLLOUT_ALL_WAVES_MAX];
     if (c)
-        rollout_count_groups_per_wave(&r->plan, &r->state, c, tallies);
+        rollout_count_client_groups_per_wave(&r->plan, &r->state, c, tallies);
     jsonw_put_array(w, "waves");
     for (size_t i = 0; i < r->plan.n_waves; i++) {
         jsonw_object(w);
@@ -145,7 +145,7 @@ static void clients_write(struct jsonw *w, const struct rollout *r, const struct
 {
     struct rollout_counts k = rollout_count_client_groups(&r->state, c);
     struct rollout_tally zones[ZONES_LISTED_MAX];
-    size_t n = rollout_count_groups_per_zone(&r->state, c, zones, ZONES_LISTED_MAX);
+    size_t n = rollout_count_client_groups_per_zone(&r->state, c, zones, ZONES_LISTED_MAX);
     jsonw_put_object(w, "clients");
     tally_write(
         w, &(struct rollout_tally){ SPAN_NONE, k.units, k.in, k.running, k.failed + k.looping });
@@ -167,7 +167,7 @@ static void clients_write(struct jsonw *w, const struct rollout *r, const struct
 
 /* Writes how often client processes restarted or disconnected during a rollout: the totals, and
  * each process that did. */
-static void roster_write(struct jsonw *w, const struct rollout_roster *r)
+static void roster_write(struct jsonw *w, const struct rollout_tracked_processes *r)
 {
     jsonw_put_number(w, "restarts", r->restarts);
     jsonw_put_number(w, "disconnects", r->disconnects);
@@ -260,11 +260,11 @@ void rest_respond_rollout(const struct rest_call *call, const struct rollout *r,
                           const struct rollout_live_status *told, const struct kv *kv,
                           struct arena *arena, struct http_answer *out)
 {
-    struct jsonw *w = http_json_begin(arena);
+    struct jsonw *w = http_begin_json_response(arena);
     if (rollout_authorize_view(r, call->world, arena) != ERR_OK) {
         jsonw_put_number(w, "id", r->id);
         jsonw_put_text_if_set(w, "state", span_text(rollout_phase_name(r->state.phase)));
-        http_json_end(w, told->status, arena, out);
+        http_finish_json_response(w, told->status, arena, out);
         return;
     }
     head_write(w, call, r, arena);
@@ -281,7 +281,7 @@ void rest_respond_rollout(const struct rest_call *call, const struct rollout *r,
     roster_write(w, &r->state.roster);
     gates_write(w, call, r, told->report, arena);
     log_write(w, call, &r->state, arena);
-    http_json_end(w, told->status, arena, out);
+    http_finish_json_response(w, told->status, arena, out);
 }
 
 /* ---- lists ---- */
@@ -294,14 +294,14 @@ void rest_respond_rollout_list(const struct rest_call *call, const struct kv *kv
     struct arena scratch;
     int64_t told = 0, id = 0;
     size_t bytes = 0;
-    struct jsonw *w = http_json_begin(arena);
+    struct jsonw *w = http_begin_json_response(arena);
     arena_open(&scratch, arena->alloc);
     jsonw_put_array(w, "items");
     while (all.n && told < ask->limit && bytes < DRAFT_PAGE_BYTES) {
         const struct kv_version *state = all.items[--all.n];
         id = rollout_id_from_state_key(state);
         if (id >= ask->before ||
-            (!(ask->phases >> ROLLOUT_DONE) && rollout_state_text_is_final(kv_value(state))))
+            (!(ask->phases >> ROLLOUT_DONE) && rollout_encoded_state_is_finished(kv_value(state))))
             continue;
         arena_reset(&scratch);
         const struct rollout *r = rollout_load(kv, id, 0, &scratch);
@@ -319,7 +319,7 @@ void rest_respond_rollout_list(const struct rest_call *call, const struct kv *kv
     if (all.n)
         jsonw_put_number(w, "next_before", id);
     arena_close(&scratch);
-    http_json_end(w, 200, arena, out);
+    http_finish_json_response(w, 200, arena, out);
 }
 
 static const char *client_state(uint32_t flags)
@@ -342,7 +342,7 @@ void rest_respond_rollout_clients(const struct rest_call *call, const struct rol
                                   struct http_answer *out)
 {
     const struct rollout_rest_request *ask = call->rollout;
-    struct jsonw *w = http_json_begin(arena);
+    struct jsonw *w = http_begin_json_response(arena);
     jsonw_put_array(w, "items");
     for (int64_t i = ask->offset; i < (int64_t)census->n && i < ask->offset + ask->limit; i++) {
         const struct rollout_client *c = &census->clients[i];
@@ -370,5 +370,5 @@ void rest_respond_rollout_clients(const struct rest_call *call, const struct rol
         jsonw_put_number(w, "next_offset", ask->offset + ask->limit);
     jsonw_put_number(w, "total", (int64_t)census->n);
     jsonw_put_text_if_set(w, "silent_member", census->silent);
-    http_json_end(w, 200, arena, out);
+    http_finish_json_response(w, 200, arena, out);
 }

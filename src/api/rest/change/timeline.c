@@ -202,7 +202,7 @@ void rest_respond_timeline(const struct timeline_query *ask, struct timeline *t,
     size_t n, at = 0, told = 0;
     bool cut;
     const struct timeline_change *c = timeline_get_sorted_changes(t, &n, &cut);
-    struct jsonw *w = http_json_begin(arena);
+    struct jsonw *w = http_begin_json_response(arena);
     jsonw_put_array(w, "items");
     for (size_t size; at < n && told < (size_t)ask->limit; at += size, told++) {
         size = event_size(c + at, n - at);
@@ -221,5 +221,5 @@ void rest_respond_timeline(const struct timeline_query *ask, struct timeline *t,
                        arena_format_span(arena, "%lld-%lld%s", (long long)p.at_ms,
                                          (long long)p.revision, rank));
     }
-    http_json_end(w, 200, arena, out);
+    http_finish_json_response(w, 200, arena, out);
 }

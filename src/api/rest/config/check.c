@@ -3,10 +3,10 @@
 #include "api/rest/change/transaction.h"
 #include "base/check.h"
 
-enum err member_fault(struct config_faults *faults, const char *member, const char *why,
+enum err member_fault(struct config_errors *faults, const char *member, const char *why,
                       struct arena *arena, const char **detail)
 {
-    struct config_fault fault = { .message = span_text(why) };
+    struct config_error fault = { .message = span_text(why) };
     struct buf b;
     buf_open(&b, arena->alloc);
     jdoc_pointer_token(span_text(member), &b);
@@ -20,7 +20,7 @@ enum err member_fault(struct config_faults *faults, const char *member, const ch
     return ERR_BAD_REQUEST;
 }
 
-static void fault_write(struct jsonw *w, const struct config_fault *f)
+static void fault_write(struct jsonw *w, const struct config_error *f)
 {
     const struct {
         const char *name;
@@ -41,7 +41,7 @@ static void fault_write(struct jsonw *w, const struct config_fault *f)
     jsonw_object_end(w);
 }
 
-static void faults_write(struct jsonw *w, const struct config_faults *faults)
+static void faults_write(struct jsonw *w, const struct config_errors *faults)
 {
     jsonw_put_array(w, "errors");
     for (size_t i = 0; i < faults->n; i++)
@@ -53,14 +53,14 @@ static void faults_write(struct jsonw *w, const struct config_faults *faults)
         jsonw_put_raw(w, "reaches", faults->reaches);
 }
 
-void faults_answer(enum err e, const char *detail, const struct config_faults *faults,
+void faults_answer(enum err e, const char *detail, const struct config_errors *faults,
                    struct arena *arena, struct http_answer *out)
 {
     struct buf b;
     struct jsonw w;
-    http_build_error_begin(&w, &b, e, detail, arena);
+    http_begin_error_response(&w, &b, e, detail, arena);
     faults_write(&w, faults);
-    http_build_error_end(&w, &b, e, detail, arena, out);
+    http_finish_error_response(&w, &b, e, detail, arena, out);
 }
 
 void rest_refusal(const struct rest_call *call, enum err e, const char *detail, struct arena *arena,
@@ -83,7 +83,7 @@ void rest_respond_unwritten_change(const struct outcome *o, const struct kv *kv,
     else if (o->kind == OUTCOME_RULE_VIOLATED)
         faults_answer(o->err, o->detail, &o->faults, arena, out);
     else if (o->version >= 0)
-        http_error_with_version(o->err, o->detail, o->version, arena, out);
+        http_build_error_with_resource_version(o->err, o->detail, o->version, arena, out);
     else
         http_build_error(o->err, o->detail, arena, out);
 }
@@ -94,11 +94,11 @@ static void refuse_dry_run(const struct rest_call *call, const struct outcome *o
 {
     struct buf b;
     struct jsonw w;
-    http_build_error_begin(&w, &b, o->err, o->detail, arena);
+    http_begin_error_response(&w, &b, o->err, o->detail, arena);
     faults_write(&w, &o->faults);
     if (!o->faults.reaches.len)
         config_write_txn_impact_json(&w, call->world, kv, &call->request.txn, arena);
-    http_build_error_end(&w, &b, o->err, o->detail, arena, out);
+    http_finish_error_response(&w, &b, o->err, o->detail, arena, out);
 }
 
 bool rest_check(struct rest_call *call, const struct kv *kv, struct arena *arena,
@@ -141,7 +141,7 @@ bool rest_again(struct rest_call *call, const struct kv *kv, const struct reply 
 void schema_report_write(const struct rest_call *call, const struct kv *kv, struct span text,
                          struct arena *arena, struct jsonw *w)
 {
-    struct schema_survey s;
+    struct schema_validation_result s;
     schema_validate_existing_configs(call->world, kv, call->key, text, arena, &s);
     jsonw_put_object(w, "values");
     jsonw_put_number(w, "checked", (int64_t)s.looked);

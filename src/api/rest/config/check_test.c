@@ -23,10 +23,10 @@ static struct kv_txn txn_of(struct drive *d, const struct wanted *w, size_t n)
 }
 
 static enum err check(struct drive *d, const struct wanted *w, size_t n,
-                      const struct config_write_options *consent, struct config_faults *faults)
+                      const struct config_write_options *consent, struct config_errors *faults)
 {
     struct kv_txn txn = txn_of(d, w, n), guards = { 0 };
-    *faults = (struct config_faults){ 0 };
+    *faults = (struct config_errors){ 0 };
     enum err e = config_validate_txn(&d->world, consent, d->m.kv, &txn, &d->arena, &guards, faults);
     CHECK(e != ERR_OK ||
           (guards.n_compares == 2 && txn.n_compares == 2 && kv_compares_hold(d->m.kv, &guards)));
@@ -45,7 +45,7 @@ TEST(check_counts_what_one_transaction_deletes)
     static const struct wanted gone[] = { { "p/0", NULL }, { "p/1", NULL }, { "p/2", NULL } };
     static const struct config_write_options none, confirmed = { .confirmed = true };
     struct drive d;
-    struct config_faults faults;
+    struct config_errors faults;
     char target[64];
     drive_open(&d);
     for (int i = 0; i < 10; i++) {
@@ -71,7 +71,7 @@ TEST(check_tells_all_that_is_wrong_with_several_values)
     static const struct wanted values[] = { { "s/a", "1" }, { "s/b", "\"x\"" }, { "s/c", "[]" } };
     static const struct config_write_options none, approved = { .approvals = 2 };
     struct drive d;
-    struct config_faults faults;
+    struct config_errors faults;
     drive_open(&d);
     EXPECT(put(&d, "/v1/schemas/s/", "{\"type\":\"number\"}") == 201);
     EXPECT(check(&d, values, 3, &none, &faults) == ERR_SCHEMA_VIOLATED && faults.n == 2);
@@ -94,7 +94,7 @@ TEST(check_stops_when_the_steps_are_used_up)
     static char keys[N][16];
     static const struct config_write_options none;
     struct drive d;
-    struct config_faults faults;
+    struct config_errors faults;
     struct buf b;
     drive_open(&d);
     EXPECT(put(&d, "/v1/schemas/", "{\"uniqueItems\":true,\"items\":{\"allOf\":[{},{},{},{}]}}") ==
@@ -156,7 +156,7 @@ TEST(check_detects_a_concurrent_reference)
     struct drive d;
     struct arena arena;
     struct kv_txn guards;
-    struct config_faults faults = { 0 };
+    struct config_errors faults = { 0 };
     struct kv_op op = { .type = KV_OP_PUT,
                         .put = { .key = SPAN(REST_ROOT "n"), .value = SPAN("2") } };
     struct kv_txn txn = { .success = &op, .n_success = 1 };

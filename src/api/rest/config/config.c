@@ -83,15 +83,15 @@ enum err rest_plan_config(struct rest_call *c, const struct kv *kv, struct arena
     const struct kv_version *v;
     enum err e = kv_get_from_retained_history(kv, own, c->revision, &v);
     const struct rollout_view *view = rest_get_rollout_view(c, kv, arena);
-    v = rollout_select_version(view, own, v);
+    v = rollout_select_key_version_for_client(view, own, v);
     size_t levels = e != ERR_OK || v ? 1 : rest_load_environment_chain(c, kv, arena);
     if (levels > 1 &&
-        !environment_ancestry_is_uncompacted(kv, c->revision, arena, c->chain, levels))
+        !environment_ancestry_readable_at_revision(kv, c->revision, arena, c->chain, levels))
         return ERR_COMPACTED;
     for (size_t i = 1; i < levels && e == ERR_OK && !v; i++) {
         key = config_build_store_key(arena, c->chain[i], c->key);
         e = kv_get_from_retained_history(kv, key, c->revision, &v);
-        v = rollout_select_version(view, key, v);
+        v = rollout_select_key_version_for_client(view, key, v);
     }
     c->request.type = REQUEST_RANGE;
     c->request.range = (struct kv_range){ .key = e == ERR_OK && !v ? own : key,
@@ -158,8 +158,8 @@ static void read_answer(const struct rest_call *call, const struct kv *kv,
                         struct http_answer *out)
 {
     const struct rollout_view *view = rest_get_rollout_view(call, kv, arena);
-    const struct kv_version *v =
-        rollout_select_version(view, call->request.range.key, r->n ? r->items[0] : NULL);
+    const struct kv_version *v = rollout_select_key_version_for_client(
+        view, call->request.range.key, r->n ? r->items[0] : NULL);
     if (!v) {
         http_build_error(ERR_CONFIG_NOT_FOUND, NULL, arena, out);
         return;
@@ -169,7 +169,7 @@ static void read_answer(const struct rest_call *call, const struct kv *kv,
         resolved_answer(call, kv, view, v, arena, out);
         return;
     }
-    struct rollout_mark mark = rollout_get_served_version_info(view, v);
+    struct rollout_version_info mark = rollout_get_served_version_info(view, v);
     config_split_key(mark.key, &from, &key);
     from = span_equal(from, call->environment) ? SPAN_NONE : from;
     struct span tag = served_tag(mark, from, arena);
@@ -191,7 +191,7 @@ static void refused_answer(const struct rest_call *call, const struct kv_range_r
         http_build_error(ERR_CONFIG_NOT_FOUND, NULL, arena, out);
         return;
     }
-    http_error_with_version(ERR_PRECONDITION, VERSION_NOW, version, arena, out);
+    http_build_error_with_resource_version(ERR_PRECONDITION, VERSION_NOW, version, arena, out);
     http_answer_add_header(out, "etag", version_tag(version, SPAN_NONE, arena));
 }
 

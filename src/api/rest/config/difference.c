@@ -11,7 +11,7 @@ static const struct jdoc *tree_of(const struct change_side *s, struct arena *are
     struct jsonw w;
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
-    config_write_bare_value(&w, s->value, s->type);
+    config_write_value_without_type(&w, s->value, s->type);
     struct span text = arena_take(arena, &b);
     return jdoc_read(text, arena, &v, &fault) == ERR_OK ? v : NULL;
 }

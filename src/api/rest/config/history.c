@@ -23,7 +23,8 @@ enum err rest_read_history(const struct http_request *http, struct arena *arena,
 
 static void deletion_write(struct jsonw *w, const struct kv *kv, const struct kv_version *v)
 {
-    struct span by = kv_author(kv, v), why = change_log_for_version(kv, v), environment, key;
+    struct span by = kv_author(kv, v), why = change_log_get_for_key_version(kv, v), environment,
+                key;
     config_split_key(kv_key(v), &environment, &key);
     jsonw_object(w);
     jsonw_put_text(w, "key", key);
@@ -48,7 +49,7 @@ void rest_answer_history(const struct rest_call *call, const struct kv *kv,
     (void)reply;
     while (end < n && end < limit && bytes < PAGE_BYTES)
         bytes += items[end++]->value_size;
-    struct jsonw *w = http_json_begin(arena);
+    struct jsonw *w = http_begin_json_response(arena);
     jsonw_put_array(w, "items");
     for (size_t i = 0; i < end; i++) {
         if (items[i]->tombstone)
@@ -61,5 +62,5 @@ void rest_answer_history(const struct rest_call *call, const struct kv *kv,
                      kv_compact_revision(kv) < 0 ? 0 : kv_compact_revision(kv));
     if (end < n)
         jsonw_put_number(w, "next_revision", items[end]->mod_revision);
-    http_json_end(w, 200, arena, out);
+    http_finish_json_response(w, 200, arena, out);
 }

@@ -29,7 +29,7 @@ void config_item_load_history(const struct kv *kv, struct config_item *item)
     item->updated_by = kv_author(kv, item->version);
     if (item->mark.staged)
         return;
-    item->why = change_log_for_version(kv, item->version);
+    item->why = change_log_get_for_key_version(kv, item->version);
     item->has_birth = kv_get_creation_info(kv, item->version, &item->created_ms, &item->created_by);
 }
 
@@ -62,7 +62,7 @@ enum err config_item_resolve_references(struct resolving *r, struct config_item 
     return e;
 }
 
-void rest_write_rollout_fields(struct jsonw *w, struct rollout_mark mark)
+void rest_write_rollout_fields(struct jsonw *w, struct rollout_version_info mark)
 {
     jsonw_put_number(w, "version", mark.number);
     if (mark.local)
@@ -194,8 +194,8 @@ static void detach(struct config_items *x, struct arena *arena)
     }
 }
 
-void rest_respond_page_if_fits(const struct rest_call *call, struct buf *body, struct arena *arena,
-                               struct http_answer *out)
+void rest_respond_page_or_too_large_error(const struct rest_call *call, struct buf *body,
+                                          struct arena *arena, struct http_answer *out)
 {
     if (body->len <= call->answer_bytes_max) {
         http_answer_set_body(out, 200, "application/json", body, arena);
@@ -211,7 +211,7 @@ void config_items_respond(const struct rest_call *call, struct config_items *x, 
     if (deferred_arena(call))
         detach(x, deferred_arena(call));
     if (deferred_arena(call) && x->deferred.bytes <= call->outbound_bytes_max) {
-        http_answer_set_deferred(out, status, "application/json", &x->deferred);
+        http_answer_set_deferred_body(out, status, "application/json", &x->deferred);
         return;
     }
     struct buf b;
@@ -219,7 +219,7 @@ void config_items_respond(const struct rest_call *call, struct config_items *x, 
     x->bytes_max = call->answer_bytes_max;
     write_items(&x->deferred, arena, &b);
     if (x->is_page)
-        rest_respond_page_if_fits(call, &b, arena, out);
+        rest_respond_page_or_too_large_error(call, &b, arena, out);
     else
         http_answer_set_body(out, status, "application/json", &b, arena);
 }

@@ -4,7 +4,7 @@
 
 struct config_item {
     const struct kv_version *version;
-    struct rollout_mark mark;
+    struct rollout_version_info mark;
     struct span environment; /* the requested environment, or empty */
     struct span value;
     bool secret; /* true if resolving the config's references read a secret */
@@ -55,8 +55,8 @@ void config_items_respond(const struct rest_call *call, struct config_items *x, 
                           struct arena *arena, struct http_answer *out);
 /* Responds with a list's body, or with an error if it exceeds call->answer_bytes_max. Closes
  * body. */
-void rest_respond_page_if_fits(const struct rest_call *call, struct buf *body, struct arena *arena,
-                               struct http_answer *out);
+void rest_respond_page_or_too_large_error(const struct rest_call *call, struct buf *body,
+                                          struct arena *arena, struct http_answer *out);
 
 /* ---- list_tag.c: these need a call whose `world` has list_tags ---- */
 

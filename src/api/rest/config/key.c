@@ -47,7 +47,7 @@ static bool version_may_repeat(const struct rest_call *c, const struct kv *kv,
            kv_versions(kv, kv_key(v), kv_create_revision(v) - 1, &earlier, 1) > 0;
 }
 
-bool rest_version_check_must_read_value(const struct rest_call *c)
+bool rest_version_precondition_needs_catch_up(const struct rest_call *c)
 {
     return c->route == ROUTE_KEY && (c->writes || c->deletes) && c->has_version && c->version > 0 &&
            has_many_writers(c, c->key);
@@ -62,7 +62,7 @@ enum err rest_plan_key(struct rest_call *c, const struct kv *kv, struct arena *a
 {
     struct kv_txn *t = &c->request.txn;
     (void)detail;
-    if (!rest_version_check_must_read_value(c))
+    if (!rest_version_precondition_needs_catch_up(c))
         return ERR_OK;
     const struct kv_version *v = kv_get(kv, c->key, 0);
     struct kv_compare *compares = ARENA_ARRAY(arena, struct kv_compare, t->n_compares);
@@ -212,7 +212,8 @@ static void written_answer(const struct rest_call *call, const struct kv *kv,
         const struct kv_range_result *now = &t->ops[0].range;
         int64_t version = rest_key_version(call, now->n ? now->items[0] : NULL);
         if (call->has_version || call->must_exist || call->create_only)
-            http_error_with_version(ERR_PRECONDITION, VERSION_NOW, version, arena, out);
+            http_build_error_with_resource_version(ERR_PRECONDITION, VERSION_NOW, version, arena,
+                                                   out);
         else
             http_build_error(ERR_NOT_FOUND, "there is no such key", arena, out);
         return;
@@ -223,12 +224,12 @@ static void written_answer(const struct rest_call *call, const struct kv *kv,
     }
     const struct kv_version *v = t->ops[1].range.items[0];
     int64_t version = rest_key_version(call, v);
-    struct jsonw *w = http_json_begin(arena);
+    struct jsonw *w = http_begin_json_response(arena);
     jsonw_put_text(w, "key", call->key);
     if (v->type != KV_BYTES) /* the body was an operation on a typed key; return its result */
         config_write_value_and_type(w, kv_value(v), v->type);
     write_metadata(w, kv, v, version);
-    http_json_end(w, kv_is_creation(v) ? 201 : 200, arena, out);
+    http_finish_json_response(w, kv_is_creation(v) ? 201 : 200, arena, out);
     http_answer_add_header(out, "etag", version_tag(version, SPAN_NONE, arena));
 }
 
@@ -298,5 +299,5 @@ void rest_answer_keys(const struct rest_call *call, const struct kv *kv, const s
         jsonw_put_text(&w, "next_page_token", page_token(revision, kv_key(last), arena));
     rest_mark_list_if_acl_filtered(&w, call);
     jsonw_object_end(&w);
-    rest_respond_page_if_fits(call, &b, arena, out);
+    rest_respond_page_or_too_large_error(call, &b, arena, out);
 }

@@ -57,7 +57,7 @@ enum err rest_plan_configs(struct rest_call *c, const struct kv *kv, struct aren
     (void)detail;
     c->levels = rest_load_environment_chain(c, kv, arena);
     if (c->levels > 1 &&
-        !environment_ancestry_is_uncompacted(kv, c->revision, arena, c->chain, c->levels))
+        !environment_ancestry_readable_at_revision(kv, c->revision, arena, c->chain, c->levels))
         return ERR_COMPACTED;
     const struct rollout_view *view = rest_get_rollout_view(c, kv, arena);
     bool merges = c->levels > 1 || view;
@@ -140,8 +140,8 @@ struct kv_txn_result configs_apply_rollout_view(const struct rest_call *call,
     out.ops = ARENA_ARRAY(arena, struct kv_op_result, found->n_ops);
     for (size_t i = 0; i < found->n_ops; i++) {
         out.ops[i] = found->ops[i];
-        rollout_apply_view_to_range(view, &call->request.txn.success[i].range, arena,
-                                    &out.ops[i].range);
+        rollout_apply_client_view_to_range_result(view, &call->request.txn.success[i].range, arena,
+                                                  &out.ops[i].range);
         if (call->filter)
             drop_unreadable(call, view, &out.ops[i].range);
     }

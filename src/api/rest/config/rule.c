@@ -71,7 +71,7 @@ enum err rest_read_rule(const struct http_request *http, struct arena *arena, st
         e = read_name(c, arena, detail);
     if (e != ERR_OK)
         return e;
-    struct span key = config_rule_key(kind_of(c)->keys, c->key, arena);
+    struct span key = config_build_schema_or_guard_key(kind_of(c)->keys, c->key, arena);
     if (c->writes || c->deletes)
         return read_write(http, c, key, arena, detail);
     c->request.type = REQUEST_RANGE;
@@ -111,7 +111,7 @@ void rest_answer_rules(const struct rest_call *call, const struct kv *kv, const 
                        struct arena *arena, struct http_answer *out)
 {
     const struct rule_kind *kind = kind_of(call);
-    struct jsonw *w = http_json_begin(arena);
+    struct jsonw *w = http_begin_json_response(arena);
     jsonw_put_array(w, "items");
     for (size_t i = 0; i < reply->range.n; i++) {
         item(w, kind, kv, reply->range.items[i], kind->brief);
@@ -120,7 +120,7 @@ void rest_answer_rules(const struct rest_call *call, const struct kv *kv, const 
     jsonw_array_end(w);
     jsonw_put_number(w, "revision", reply->revision);
     rest_mark_list_if_acl_filtered(w, call);
-    http_json_end(w, 200, arena, out);
+    http_finish_json_response(w, 200, arena, out);
 }
 
 static void one_answer(const struct rest_call *call, const struct kv *kv,
@@ -154,7 +154,8 @@ static void written_answer(const struct rest_call *call, const struct kv *kv,
         int64_t version = now->n ? kv_cumulative_version(now->items[0]) : 0;
         bool asked = call->has_version || call->must_exist || call->create_only;
         if (asked)
-            http_error_with_version(ERR_PRECONDITION, VERSION_NOW, version, arena, out);
+            http_build_error_with_resource_version(ERR_PRECONDITION, VERSION_NOW, version, arena,
+                                                   out);
         else
             http_build_error(kind_of(call)->missing, NULL, arena, out);
     } else if (call->deletes) {

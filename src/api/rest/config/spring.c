@@ -256,7 +256,7 @@ static enum err order_environments(struct rest_call *c, const struct kv *kv, str
         c->environment = a->profiles[p];
         size_t levels = rest_load_environment_chain(c, kv, arena);
         if (levels > 1 &&
-            !environment_ancestry_is_uncompacted(kv, c->revision, arena, c->chain, levels))
+            !environment_ancestry_readable_at_revision(kv, c->revision, arena, c->chain, levels))
             return ERR_COMPACTED;
         for (size_t i = 0; i < levels; i++)
             place_last(a, c->chain[i], a->profiles[p]);
@@ -429,7 +429,7 @@ static bool is_left_out(struct source_reader *x, size_t source, const struct kv_
     bool inherited = !span_equal(a->environments[level], a->owners[level]);
     if (object ? !key.len || !inherited : !resolve_has_references(kv_value(v)))
         return false;
-    struct span name = spring_set_name(&x->name, key);
+    struct span name = spring_config_key_to_property_name(&x->name, key);
     for (const struct part *p = x->parts.items; p < x->part; p++) {
         x->work++;
         if (object && p->application != x->part->application)
@@ -450,7 +450,8 @@ static bool is_in_part(struct source_reader *x, const struct kv_version *v)
         x->work += x->part->kind == PART_MAIN ? 0 : kv_value(v).len;
         return true;
     }
-    return !span_is(key, NUMBERS) && part_holds(x, x->part, spring_set_name(&x->name, key));
+    return !span_is(key, NUMBERS) &&
+           part_holds(x, x->part, spring_config_key_to_property_name(&x->name, key));
 }
 
 static struct spring_config *copy_config(struct source_reader *x, const struct kv_version *v,
@@ -617,7 +618,8 @@ static bool read_numbers(struct source_reader *x, size_t source, struct span jso
                         "1,000 documents: merge documents, or move them to files of their profiles";
         }
         if (!base)
-            json_object_setn_new_nocheck(x->contested, name, spring_root_len(span_text(name)),
+            json_object_setn_new_nocheck(x->contested, name,
+                                         spring_property_name_len_before_index(span_text(name)),
                                          json_true());
     }
     return json_is_object(x->numbers[source]);
@@ -675,7 +677,7 @@ static void close_parts(struct source_reader *x)
 
 static struct span write_head(const struct spring_ask *a, int64_t revision, struct arena *arena)
 {
-    struct jsonw *w = http_json_begin(arena);
+    struct jsonw *w = http_begin_json_response(arena);
     jsonw_put_text(w, "name", a->name);
     jsonw_put_texts(w, "profiles", a->profiles, a->n_profiles);
     jsonw_name(w, "label");

@@ -10,13 +10,13 @@
  * property name. */
 enum { LOOKUP_COST = 32 };
 
-size_t spring_root_len(struct span name)
+size_t spring_property_name_len_before_index(struct span name)
 {
     const uint8_t *at = name.len ? memchr(name.data, '[', name.len) : NULL;
     return at ? (size_t)(at - name.data) : name.len;
 }
 
-struct span spring_set_name(struct buf *name, struct span key)
+struct span spring_config_key_to_property_name(struct buf *name, struct span key)
 {
     buf_reset(name);
     uint8_t *to = buf_room(name, key.len);
@@ -35,7 +35,8 @@ bool spring_filter_accepts(struct spring_filter f, struct span name, size_t *wor
     *work += name.len + LOOKUP_COST;
     if (!f.contested)
         return number <= 0;
-    return number == f.document && json_object_getn(f.contested, text, spring_root_len(name));
+    return number == f.document &&
+           json_object_getn(f.contested, text, spring_property_name_len_before_index(name));
 }
 
 struct property_writer {
@@ -121,7 +122,7 @@ static bool flatten(struct property_writer *x, struct span json)
 static void write_property(struct property_writer *x, struct span key, struct span value,
                            uint8_t type)
 {
-    spring_set_name(&x->name, key);
+    spring_config_key_to_property_name(&x->name, key);
     if (type == KV_JSON) {
         if (!flatten(x, value)) {
             x->err = ERR_REFERENCE_LIMIT;

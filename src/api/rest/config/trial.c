@@ -40,9 +40,9 @@ enum err trial_read(struct span text, struct arena *arena, struct rest_call *cal
 static void tell(enum err e, const struct schema_report *report, const char *detail,
                  struct span name, struct arena *arena, struct http_answer *out)
 {
-    struct config_faults faults = { .more = report->more };
+    struct config_errors faults = { .more = report->more };
     for (size_t i = 0; i < report->n; i++) {
-        struct config_fault f = { .by = e == ERR_SCHEMA_INVALID ? NULL : "schema",
+        struct config_error f = { .by = e == ERR_SCHEMA_INVALID ? NULL : "schema",
                                   .name = name,
                                   .pointer = report->items[i].pointer,
                                   .schema_pointer = report->items[i].schema_pointer,
@@ -78,7 +78,7 @@ void trial_answer(const struct rest_call *call, struct arena *arena, struct http
         tell(e, report, err_native_text(e), call->key, arena, out);
         return;
     }
-    struct jsonw *w = http_json_begin(arena);
+    struct jsonw *w = http_begin_json_response(arena);
     jsonw_put_bool(w, "valid", true);
-    http_json_end(w, 200, arena, out);
+    http_finish_json_response(w, 200, arena, out);
 }

@@ -9,7 +9,7 @@ static bool known(struct span name)
 }
 
 static enum err read_members(const struct jdoc *body, struct arena *arena, struct span *value,
-                             uint8_t *type, struct config_faults *faults, const char **detail)
+                             uint8_t *type, struct config_errors *faults, const char **detail)
 {
     const struct jdoc *given = jdoc_get(body, "value");
     const struct jdoc *name = jdoc_get(body, "type");
@@ -29,7 +29,7 @@ static enum err read_members(const struct jdoc *body, struct arena *arena, struc
 }
 
 /* The reason stands in the body or in the query. */
-static enum err read_reason(const struct jdoc *body, struct span *why, struct config_faults *faults,
+static enum err read_reason(const struct jdoc *body, struct span *why, struct config_errors *faults,
                             struct arena *arena, const char **detail)
 {
     const struct jdoc *given = jdoc_get(body, "change_log");
@@ -45,7 +45,7 @@ static enum err read_reason(const struct jdoc *body, struct span *why, struct co
 }
 
 enum err value_read(struct span body, struct arena *arena, struct span *value, uint8_t *type,
-                    struct span *why, struct config_faults *faults, const char **detail)
+                    struct span *why, struct config_errors *faults, const char **detail)
 {
     struct jdoc *root;
     enum err e = change_body(body, arena, &root, detail);
@@ -77,7 +77,7 @@ struct span version_tag(int64_t version, struct span from, struct arena *arena)
     return arena_take(arena, &b);
 }
 
-struct span served_tag(struct rollout_mark mark, struct span from, struct arena *arena)
+struct span served_tag(struct rollout_version_info mark, struct span from, struct arena *arena)
 {
     struct span tag = version_tag(mark.number, from, arena);
     if (!mark.staged && !mark.local)
@@ -89,11 +89,11 @@ struct span served_tag(struct rollout_mark mark, struct span from, struct arena 
 void deletion_answer(struct span key, int64_t revision, struct arena *arena,
                      struct http_answer *out)
 {
-    struct jsonw *w = http_json_begin(arena);
+    struct jsonw *w = http_begin_json_response(arena);
     jsonw_put_text(w, "key", key);
     jsonw_put_number(w, "revision", revision);
     jsonw_put_bool(w, "deleted", true);
-    http_json_end(w, 200, arena, out);
+    http_finish_json_response(w, 200, arena, out);
 }
 
 enum { PAGE_TOKEN_MAX = 8192 }; /* characters: of keys of any length that people type */

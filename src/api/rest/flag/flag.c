@@ -466,7 +466,7 @@ static void open_answering(struct answering *a)
 
 static struct jsonw *open_body(struct arena *arena)
 {
-    struct jsonw *w = http_json_begin(arena);
+    struct jsonw *w = http_begin_json_response(arena);
     buf_room(w->out, ANSWER_BYTES);
     return w;
 }
@@ -477,7 +477,7 @@ static void ofrep_missing(struct answering *a, struct http_answer *out)
     jsonw_put_text(w, "key", a->flag->name);
     jsonw_put_text(w, "errorCode", SPAN("FLAG_NOT_FOUND"));
     jsonw_put_string(w, "errorDetails", err_native_text(ERR_FLAG_NOT_FOUND));
-    http_json_end(w, 404, a->arena, out);
+    http_finish_json_response(w, 404, a->arena, out);
 }
 
 /* OFREP's bulkEvaluationFailure and evaluationFailure: providers look at the code. */
@@ -491,7 +491,7 @@ bool flag_refusal(const struct flag_call *f, enum err e, const char *detail, str
     jsonw_put_text(w, "errorCode",
                    e == ERR_BODY_NOT_JSON ? SPAN("PARSE_ERROR") : SPAN("INVALID_CONTEXT"));
     jsonw_put_string(w, "errorDetails", detail ? detail : err_native_text(e));
-    http_json_end(w, 400, arena, out);
+    http_finish_json_response(w, 400, arena, out);
     return true;
 }
 
@@ -546,7 +546,7 @@ static void one_answer(struct answering *a, const struct kv_range_result *r,
         trace_write(w, buf_all(&trace));
     buf_close(&trace);
     bool failed = result.reason == FLAG_FAILED && ofrep;
-    http_json_end(w, failed ? 400 : 200, a->arena, out);
+    http_finish_json_response(w, failed ? 400 : 200, a->arena, out);
 }
 
 static void unsaved_answer(struct answering *a, struct http_answer *out)
@@ -561,7 +561,7 @@ static void unsaved_answer(struct answering *a, struct http_answer *out)
     flag_result_write(w, a->flag->name, &result);
     trace_write(w, buf_all(&trace));
     buf_close(&trace);
-    http_json_end(w, 200, a->arena, out);
+    http_finish_json_response(w, 200, a->arena, out);
 }
 
 void rest_bulk_flags_begin(struct buf *out)
@@ -704,7 +704,7 @@ static const struct kv_version *served_version(const struct answering *a,
         if (override)
             return override;
     }
-    return rollout_select_version(a->view, kv_key(v), v);
+    return rollout_select_key_version_for_client(a->view, kv_key(v), v);
 }
 
 static void definition_write(const struct answering *a, struct jsonw *w, const struct kv_version *v)
@@ -719,8 +719,9 @@ static void item(struct answering *a, const struct kv_version *v, int status,
 {
     struct jsonw *w = open_body(a->arena);
     definition_write(a, w, v);
-    http_json_end(w, status, a->arena, out);
-    struct rollout_mark mark = rollout_get_served_version_info(a->view, served_version(a, v));
+    http_finish_json_response(w, status, a->arena, out);
+    struct rollout_version_info mark =
+        rollout_get_served_version_info(a->view, served_version(a, v));
     http_answer_add_header(out, "etag", served_tag(mark, from_of(a, v), a->arena));
 }
 
@@ -734,7 +735,7 @@ static void history_answer(struct answering *a, struct http_answer *out)
     struct jsonw *w = open_body(a->arena);
     jsonw_put_array(w, "items");
     for (; i < n && i < FLAG_HISTORY_MAX && w->out->len < FLAG_HISTORY_BYTES; i++) {
-        struct span why = change_log_for_version(a->kv, items[i]);
+        struct span why = change_log_get_for_key_version(a->kv, items[i]);
         jsonw_object(w);
         flag_definition_write(w, a->kv, NULL, items[i]);
         jsonw_put_bool(w, "deleted", items[i]->tombstone);
@@ -744,7 +745,7 @@ static void history_answer(struct answering *a, struct http_answer *out)
     jsonw_array_end(w);
     if (i < n)
         jsonw_put_number(w, "next_revision", items[i]->mod_revision);
-    http_json_end(w, 200, a->arena, out);
+    http_finish_json_response(w, 200, a->arena, out);
 }
 
 static void usage_write(struct answering *a, struct jsonw *w, struct span name)
@@ -777,7 +778,7 @@ static void overridden(struct answering *a, int64_t revision, struct http_answer
     jsonw_name(w, "definition");
     jsonw_raw(w, put->value);
     flag_override_write_warning(w, a->call, a->arena);
-    http_json_end(w, 202, a->arena, out);
+    http_finish_json_response(w, 202, a->arena, out);
 }
 
 static void written(struct answering *a, const struct kv_txn_result *t, int64_t revision,
@@ -787,7 +788,7 @@ static void written(struct answering *a, const struct kv_txn_result *t, int64_t 
         enum err e = a->flag->create_only ? ERR_PRECONDITION : ERR_FLAG_NOT_FOUND;
         int64_t version = t->ops[0].range.n ? kv_cumulative_version(t->ops[0].range.items[0]) : 0;
         if (a->flag->create_only)
-            http_error_with_version(e, NULL, version, a->arena, out);
+            http_build_error_with_resource_version(e, NULL, version, a->arena, out);
         else
             http_build_error(e, NULL, a->arena, out);
         return;
@@ -806,7 +807,7 @@ static void written(struct answering *a, const struct kv_txn_result *t, int64_t 
     jsonw_put_text(w, "name", a->flag->name);
     jsonw_put_number(w, "revision", revision);
     jsonw_put_bool(w, "deleted", true);
-    http_json_end(w, 200, a->arena, out);
+    http_finish_json_response(w, 200, a->arena, out);
 }
 
 /* The next flag by name, from the nearest environment that has it; NULL: the lists are over. */
@@ -885,7 +886,7 @@ static void list(struct answering *a, const struct reply *reply, struct http_ans
         jsonw_name(w, "$evaluators");
         fval_write(flagset_shared(a->set), w->out);
     }
-    http_json_end(w, 200, a->arena, out);
+    http_finish_json_response(w, 200, a->arena, out);
 }
 
 void rest_answer_flag(const struct rest_call *call, const struct kv *kv, const struct reply *reply,

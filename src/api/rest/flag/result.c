@@ -66,6 +66,6 @@ bool flag_result_defer_encoding(const struct rest_call *call, struct span name,
     for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); to += texts[i++]->len)
         if (texts[i]->len)
             texts[i]->data = memcpy(to, texts[i]->data, texts[i]->len);
-    http_answer_set_deferred(out, 200, "application/json", &x->deferred);
+    http_answer_set_deferred_body(out, 200, "application/json", &x->deferred);
     return true;
 }

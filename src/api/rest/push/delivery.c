@@ -395,7 +395,7 @@ void rest_respond_deliveries(const struct delivery_page *page,
                              const struct rest_delivery_member *members, size_t n, int64_t revision,
                              struct arena *arena, struct http_answer *out)
 {
-    struct jsonw *w = http_json_begin(arena);
+    struct jsonw *w = http_begin_json_response(arena);
     jsonw_put_array(w, "clients");
     for (size_t i = 0; i < page->n; i++)
         entry_write(w, &page->entries[i]);
@@ -407,5 +407,5 @@ void rest_respond_deliveries(const struct delivery_page *page,
         jsonw_put_bool(w, "filtered", true);
     if (page->more && page->n)
         jsonw_put_text(w, "next_page_token", make_token(&page->entries[page->n - 1], arena));
-    http_json_end(w, 200, arena, out);
+    http_finish_json_response(w, 200, arena, out);
 }

@@ -569,7 +569,7 @@ bool rest_subscription_in_rollout(const struct delivery_scope *s, const struct r
 
 struct stepping {
     const struct delivery_scope *scope;
-    const struct push_step *step;
+    const struct rollout_update_input *step;
     struct arena *arena;
     struct jsonw w;
     struct map seen; /* names, by their hash */
@@ -582,7 +582,7 @@ static const struct kv_version *served(struct stepping *x, const struct rollout_
     for (*level = 0; *level < x->scope->n_levels; ++*level) {
         struct span key = join(x->arena, keys_of(x->scope), x->scope->levels[*level], "/", name);
         const struct kv_version *v =
-            rollout_select_version(view, key, kv_get(view->kv, key, view->revision));
+            rollout_select_key_version_for_client(view, key, kv_get(view->kv, key, view->revision));
         if (v)
             return v;
     }
@@ -623,8 +623,9 @@ static void step_set(struct stepping *x, const struct rollout_set *set)
         step_key(x, set->overrides[i]);
 }
 
-bool rest_encode_rollout_update(const struct delivery_scope *s, const struct push_step *step,
-                                struct arena *arena, struct buf *out)
+bool rest_encode_rollout_update(const struct delivery_scope *s,
+                                const struct rollout_update_input *step, struct arena *arena,
+                                struct buf *out)
 {
     struct stepping x = { .scope = s, .step = step, .arena = arena, .w = { out, false } };
     map_open(&x.seen, arena->alloc);
@@ -686,7 +687,7 @@ void push_encode_error(enum push_server_type tell, const int64_t *id, enum err e
     open_tell(&w, tell, id, out);
     if (tell == PUSH_ERROR)
         jsonw_put_string(&w, "code", err_code(e));
-    http_put_error_detail(&w, e, detail);
+    http_write_error_detail_field(&w, e, detail);
     jsonw_object_end(&w);
 }
 

@@ -153,7 +153,7 @@ enum {
 /* Describes which secrets a subscriber uses: those that it has named, and those that its configs
  * refer to, directly or indirectly. Secrets that world->permits does not let it read are
  * ignored. */
-struct secret_user {
+struct subscriber_secret_usage {
     const struct kv *kv;
     const struct config_callbacks *world;
     const struct rollout_view *view;
@@ -172,7 +172,8 @@ struct secret_changes {
     struct span json; /* a JSON array with the names and versions of the changed secrets */
 };
 /* Finds the subscriber's secrets whose newest version has changed since revision user->since. */
-struct secret_changes push_find_secret_changes(const struct secret_user *user, struct arena *arena);
+struct secret_changes push_find_secret_changes(const struct subscriber_secret_usage *user,
+                                               struct arena *arena);
 /* Appends the body of a "secrets" message, which follows push_begin_message. */
 void push_encode_secret_changes(const struct secret_changes *c, int64_t revision, int stagger,
                                 struct buf *out);

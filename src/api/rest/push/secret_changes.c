@@ -7,7 +7,7 @@
 #include "core/secret/secret.h"
 
 struct search {
-    const struct secret_user *user;
+    const struct subscriber_secret_usage *user;
     struct arena *arena;
     struct map seen;       /* store keys of the secrets that were examined, by their hash */
     struct secret *record; /* scratch space */
@@ -39,7 +39,7 @@ static struct span newest_ciphertext(struct search *x, const struct kv_version *
     return newest->sealed;
 }
 
-static bool may_read(const struct secret_user *u, struct span key)
+static bool may_read(const struct subscriber_secret_usage *u, struct span key)
 {
     struct request r = { .type = REQUEST_RANGE, .range = { .key = key } };
     return u->world->permits(u->world->context, &r) == ERR_OK;
@@ -48,7 +48,7 @@ static bool may_read(const struct secret_user *u, struct span key)
 static void examine_secret(void *context, struct span name_space, struct span path)
 {
     struct search *x = context;
-    const struct secret_user *u = x->user;
+    const struct subscriber_secret_usage *u = x->user;
     struct span *key = ARENA_NEW(x->arena, struct span);
     *key = secret_store_key(name_space, path, x->arena);
     const struct span *seen = map_get(&x->seen, hash_bytes(*key, 0));
@@ -76,12 +76,12 @@ static void examine_secret(void *context, struct span name_space, struct span pa
     jsonw_object_end(&x->w);
 }
 
-static bool is_overridden(const struct secret_user *u, size_t level, struct span name,
+static bool is_overridden(const struct subscriber_secret_usage *u, size_t level, struct span name,
                           struct arena *arena)
 {
     for (size_t i = 0; i < level; i++) {
         struct span key = config_build_store_key(arena, u->levels[i], name);
-        if (rollout_select_version(u->view, key, kv_get(u->kv, key, 0)))
+        if (rollout_select_key_version_for_client(u->view, key, kv_get(u->kv, key, 0)))
             return true;
     }
     return false;
@@ -92,7 +92,7 @@ static bool is_overridden(const struct secret_user *u, size_t level, struct span
  * would not use them either. */
 static void examine_config(struct search *x, size_t level, const struct kv_version *v)
 {
-    const struct secret_user *u = x->user;
+    const struct subscriber_secret_usage *u = x->user;
     struct span key = rollout_get_served_version_info(u->view, v).key, environment, name, value;
     struct arena scratch;
     arena_open(&scratch, x->arena->alloc);
@@ -110,20 +110,21 @@ static void examine_config(struct search *x, size_t level, const struct kv_versi
 
 static void examine_environment(struct search *x, size_t level)
 {
-    const struct secret_user *u = x->user;
+    const struct subscriber_secret_usage *u = x->user;
     struct kv_range range = { .key = config_build_store_key(x->arena, u->levels[level], u->text) };
     struct kv_range_result found;
     if (!u->exact)
         range.range_end = kv_prefix_end(range.key, x->arena);
     if (kv_range(u->kv, &range, x->arena, &found) != ERR_OK)
         return;
-    rollout_apply_view_to_range(u->view, &range, x->arena, &found);
+    rollout_apply_client_view_to_range_result(u->view, &range, x->arena, &found);
     for (size_t i = 0; i < found.n; i++)
         if (resolve_has_references(kv_value(found.items[i])))
             examine_config(x, level, found.items[i]);
 }
 
-struct secret_changes push_find_secret_changes(const struct secret_user *user, struct arena *arena)
+struct secret_changes push_find_secret_changes(const struct subscriber_secret_usage *user,
+                                               struct arena *arena)
 {
     struct arena scratch;
     struct buf json;
@@ -155,7 +156,7 @@ bool push_secret_is_referenced(const struct links *links, struct span key, struc
 {
     struct span name_space, path;
     struct config_callbacks world = { .links = links };
-    struct config_faults referrers = { .n = 0 };
+    struct config_errors referrers = { .n = 0 };
     if (!push_split_secret_name(span_from(key, keys_prefix(KEYS_SECRET).len), &name_space, &path))
         return false;
     links_find_secret_referrers(&world, name_space, path, arena, &referrers);

@@ -135,13 +135,13 @@ void rest_answer_sinks(const struct rest_call *c, const struct kv *kv, const str
 {
     struct sink_status all[SINKS_MAX];
     size_t n = sink_list_statuses(kv, c->now_ms, arena, all);
-    struct jsonw *w = http_json_begin(arena);
+    struct jsonw *w = http_begin_json_response(arena);
     jsonw_put_number(w, "revision", reply->revision);
     jsonw_put_array(w, "items");
     for (size_t i = 0; i < n; i++)
         write_status(w, &all[i]);
     jsonw_array_end(w);
-    http_json_end(w, 200, arena, out);
+    http_finish_json_response(w, 200, arena, out);
 }
 
 /* ---- deleting a sink ---- */

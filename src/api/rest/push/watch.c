@@ -93,28 +93,28 @@ void rest_watch_encode_events(const struct kv *kv, const struct watch_batch *bat
     }
 }
 
-struct span rest_watch_encode_ready(int64_t revision, enum rest_watch_form form,
-                                    struct arena *arena)
+struct span rest_watch_encode_ready_event(int64_t revision, enum rest_watch_form form,
+                                          struct arena *arena)
 {
     return event_text("ready", revision, NULL, NULL, form, arena);
 }
 
-struct span rest_watch_encode_progress(int64_t revision, enum rest_watch_form form,
-                                       struct arena *arena)
+struct span rest_watch_encode_progress_event(int64_t revision, enum rest_watch_form form,
+                                             struct arena *arena)
 {
     return event_text("progress", revision, NULL, NULL, form, arena);
 }
 
-struct span rest_watch_encode_compacted(int64_t compact_revision, enum rest_watch_form form,
-                                        struct arena *arena)
+struct span rest_watch_encode_compacted_event(int64_t compact_revision, enum rest_watch_form form,
+                                              struct arena *arena)
 {
     if (form == REST_REFETCH)
         return flag_refetch(compact_revision, arena);
     return event_text("compacted", compact_revision, NULL, NULL, form, arena);
 }
 
-struct span rest_watch_encode_denied(int64_t revision, enum rest_watch_form form,
-                                     struct arena *arena)
+struct span rest_watch_encode_denied_event(int64_t revision, enum rest_watch_form form,
+                                           struct arena *arena)
 {
     return event_text("denied", revision, NULL, NULL, form, arena);
 }

@@ -19,15 +19,15 @@ void rest_watch_encode_events(const struct kv *kv, const struct watch_batch *bat
                               void (*emit)(void *context, struct span text), void *context);
 
 /* Returns the "ready" event, which opens a stream and reports the revision that it starts from. */
-struct span rest_watch_encode_ready(int64_t revision, enum rest_watch_form form,
-                                    struct arena *arena);
+struct span rest_watch_encode_ready_event(int64_t revision, enum rest_watch_form form,
+                                          struct arena *arena);
 
 /* Returns the "progress" event, which reports that there are no more changes up to `revision`. */
-struct span rest_watch_encode_progress(int64_t revision, enum rest_watch_form form,
-                                       struct arena *arena);
+struct span rest_watch_encode_progress_event(int64_t revision, enum rest_watch_form form,
+                                             struct arena *arena);
 /* Returns the "compacted" event, which ends a stream whose requested revision was compacted. */
-struct span rest_watch_encode_compacted(int64_t compact_revision, enum rest_watch_form form,
-                                        struct arena *arena);
+struct span rest_watch_encode_compacted_event(int64_t compact_revision, enum rest_watch_form form,
+                                              struct arena *arena);
 /* Returns the "denied" event, which ends a stream whose caller has lost read permission. */
-struct span rest_watch_encode_denied(int64_t revision, enum rest_watch_form form,
-                                     struct arena *arena);
+struct span rest_watch_encode_denied_event(int64_t revision, enum rest_watch_form form,
+                                           struct arena *arena);

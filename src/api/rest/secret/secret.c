@@ -524,7 +524,7 @@ bool rest_secret_can_be_deleted(const struct rest_call *call, struct arena *aren
                                 struct http_answer *out)
 {
     const struct secret_ask *a = call->secret;
-    struct config_faults faults;
+    struct config_errors faults;
     if (call->consent.forced || call->route < 0)
         return true;
     links_find_secret_referrers(call->world, a->name_space, a->path, arena, &faults);

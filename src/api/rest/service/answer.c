@@ -24,7 +24,7 @@ static bool matches_query(const struct service_request *a, const struct catalog_
     bool yes = i->record && (a->any || a->verb != SERVICE_INSTANCES ||
                              catalog_instance_status(i) <= CATALOG_WARNING);
     for (size_t k = 0; k < a->n_tags && yes; k++)
-        yes = catalog_has_tag(i, a->tags[k]);
+        yes = catalog_instance_has_tag(i, a->tags[k]);
     return yes;
 }
 
@@ -106,7 +106,7 @@ static void write_instance(struct jsonw *w, const struct catalog_instance *i,
     jsonw_put_texts(w, "tags", r->tags, r->n_tags);
     write_pairs(w, "metadata", r->meta, r->n_meta);
     jsonw_put_text(w, "zone", r->zone);
-    if (catalog_is_provisional(i))
+    if (catalog_instance_is_provisional(i))
         jsonw_put_bool(w, "provisional", true);
     jsonw_put_text_if_set(w, "notice", notice);
     jsonw_put_text_if_set(w, "client", r->client);
@@ -117,7 +117,7 @@ void service_write_instance_json(struct jsonw *w, const struct catalog_instance 
                                  struct span region, struct arena *arena)
 {
     struct catalog_record r;
-    catalog_read_instance(i, arena, &r);
+    catalog_read_instance_record(i, arena, &r);
     write_instance(w, i, &r, &(struct catalog_region){ .name = region }, arena);
 }
 
@@ -168,9 +168,9 @@ static struct span explanation(struct response_writer *t, const struct catalog_i
     struct span reason;
     struct buf b;
     buf_open(&b, t->arena->alloc);
-    if (catalog_in_maintenance(i, t->arena, &reason)) {
+    if (catalog_instance_is_in_maintenance(i, t->arena, &reason)) {
         buf_text(&b, "out: it is in maintenance");
-    } else if (itself && catalog_in_maintenance(itself, t->arena, &reason)) {
+    } else if (itself && catalog_instance_is_in_maintenance(itself, t->arena, &reason)) {
         buf_text(&b, "out: its host is in maintenance");
     } else if (bad) {
         buf_text(&b, i->hidden                        ? "out, and hidden until it is heard again: "
@@ -186,7 +186,7 @@ static struct span explanation(struct response_writer *t, const struct catalog_i
         buf_text(&b, ": ");
         buf_span(&b, reason);
     }
-    if (catalog_is_provisional(i))
+    if (catalog_instance_is_provisional(i))
         buf_text(&b, " (provisional: not committed yet, so other members may differ)");
     return arena_take(t->arena, &b);
 }
@@ -196,7 +196,7 @@ static struct span explanation(struct response_writer *t, const struct catalog_i
 static void write_changes(struct response_writer *t, const struct catalog_instance *i)
 {
     struct jsonw *w = &t->w;
-    const struct catalog_change *changes;
+    const struct catalog_past_status *changes;
     size_t n = catalog_get_status_history(i, t->arena, &changes);
     jsonw_put_array(w, "changes");
     for (size_t k = 0; k < n; k++) {
@@ -216,9 +216,9 @@ static void explain(struct response_writer *t, const struct catalog_instance *i)
     const struct catalog_instance *itself = i->agent->itself;
     struct catalog_record r, host = { .n_checks = 0 };
     struct jsonw *w = &t->w;
-    catalog_read_instance(i, t->arena, &r);
+    catalog_read_instance_record(i, t->arena, &r);
     if (itself)
-        catalog_read_instance(itself, t->arena, &host);
+        catalog_read_instance_record(itself, t->arena, &host);
     jsonw_object(w);
     write_instance(w, i, &r, &t->from, t->arena);
     jsonw_put_text(w, "why", explanation(t, i, &r, &host));
@@ -248,7 +248,7 @@ static void write_instances(struct response_writer *t, const struct catalog_serv
             explain(t, one);
             continue;
         }
-        catalog_read_instance(one, t->arena, &r);
+        catalog_read_instance_record(one, t->arena, &r);
         jsonw_object(&t->w);
         write_instance(&t->w, one, &r, &t->from, t->arena);
         jsonw_object_end(&t->w);
@@ -345,7 +345,7 @@ static void write_target(struct response_writer *t, const struct catalog_instanc
 {
     struct jsonw *w = &t->w;
     struct catalog_record r;
-    catalog_read_instance(i, t->arena, &r);
+    catalog_read_instance_record(i, t->arena, &r);
     struct span host = host_of(i, &r);
     bool v6 = memchr(host.data, ':', host.len) != NULL;
     struct span target =
@@ -380,7 +380,7 @@ static void write_services(struct response_writer *t,
                                                  const struct catalog_service *s))
 {
     const struct catalog_service *s;
-    struct catalog_walk walk;
+    struct catalog_iterator walk;
     if (t->ask->name.len) {
         write_service(t, catalog_find_service(t->from.catalog, t->ask->ns, t->ask->name));
         return;
@@ -433,9 +433,9 @@ void rest_respond_registration(const struct service_request *ask, struct arena *
                                struct http_answer *out)
 {
     struct span id = rest_format_instance_id(ask, arena);
-    struct jsonw *w = http_json_begin(arena);
+    struct jsonw *w = http_begin_json_response(arena);
     jsonw_put_text(w, "instance_id", id);
     jsonw_put_text(w, "lease_id", id);
     jsonw_put_number(w, "ttl_s", ask->check.ttl_ms / 1000);
-    http_json_end(w, 200, arena, out);
+    http_finish_json_response(w, 200, arena, out);
 }

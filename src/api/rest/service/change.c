@@ -22,7 +22,7 @@ static enum service_verb verb_of(const struct jdoc *item)
 }
 
 /* Saves the validation errors, to be reported together with those of the other changes. */
-static void save_errors(struct change_set *c, size_t at, const struct config_faults *faults,
+static void save_errors(struct change_set *c, size_t at, const struct config_errors *faults,
                         struct arena *arena)
 {
     struct service_changes *s = c->services;
@@ -39,7 +39,7 @@ static void save_errors(struct change_set *c, size_t at, const struct config_fau
 static enum err plan(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
     const struct service_changes *s = c->services;
-    enum err e = change_set_plan_listed_changes(c, kv, arena);
+    enum err e = change_set_plan_from_request_items(c, kv, arena);
     for (size_t i = 0; i < s->n_faults; i++)
         change_set_add_error(c, s->faults[i].err, s->faults[i].pointer, s->faults[i].detail);
     for (size_t i = 0; i < s->n; i++)
@@ -61,7 +61,7 @@ void service_parse_txn_changes(struct change_set *c, struct arena *arena)
     c->plan = plan;
     for (size_t i = 0; i < c->list->n; i++) {
         const struct jdoc *item = &c->list->items[i];
-        struct config_faults faults = { .n = 0 };
+        struct config_errors faults = { .n = 0 };
         if (!change_item_targets_service(item))
             continue;
         s->items[s->n++] =

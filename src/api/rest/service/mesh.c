@@ -133,7 +133,7 @@ static enum err read_proof(struct request_parser *r)
     struct mesh_rest_request *a = r->ask;
     struct buf b;
     buf_open(&b, r->arena->alloc);
-    bool good = base64_decode_any(a->signature, &b) && !b.len == !a->chain.len;
+    bool good = base64_decode_standard_or_url(a->signature, &b) && !b.len == !a->chain.len;
     a->signature = arena_take(r->arena, &b);
     if (!good)
         return REFUSE(r, "old needs chain, and signature in base64");

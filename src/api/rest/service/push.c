@@ -86,7 +86,7 @@ static size_t count_unhealthy(const struct catalog_service *s, struct arena *scr
         size_t at = 0;
         if (!one->record || catalog_instance_status(one) <= CATALOG_WARNING)
             continue;
-        catalog_read_instance(one, scratch, &r);
+        catalog_read_instance_record(one, scratch, &r);
         while (at < n && !span_equal(zones[at].name, r.zone))
             at++;
         if (at == n && n < ZONES_LISTED_MAX)

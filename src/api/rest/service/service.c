@@ -303,7 +303,7 @@ static enum err read_body(const struct http_request *http, struct arena *arena, 
 }
 
 struct service_request *service_parse_txn_item(const struct jdoc *item, enum service_verb verb,
-                                               struct arena *arena, struct config_faults *faults)
+                                               struct arena *arena, struct config_errors *faults)
 {
     struct rest_call *call = ARENA_NEW(arena, struct rest_call);
     const char *detail;
@@ -476,8 +476,8 @@ static void name_checks(struct service_request *a, struct arena *arena)
     a->record.n_checks = n;
 }
 
-const char *rest_complete_registration(struct service_request *a, struct span agent,
-                                       struct arena *arena)
+const char *rest_fill_in_and_validate_registration(struct service_request *a, struct span agent,
+                                                   struct arena *arena)
 {
     CHECK(a->verb == SERVICE_REGISTER);
     a->agent = agent;

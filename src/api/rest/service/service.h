@@ -88,8 +88,8 @@ struct service_view {
  * Completes a registration with the host that it came from (`agent`) and with defaults, then
  * validates it. Returns an error message, or NULL.
  */
-const char *rest_complete_registration(struct service_request *ask, struct span agent,
-                                       struct arena *arena);
+const char *rest_fill_in_and_validate_registration(struct service_request *ask, struct span agent,
+                                                   struct arena *arena);
 /* Returns the instance's id in the REST API: "NS/SERVICE/AGENT/ID". */
 struct span rest_format_instance_id(const struct service_request *ask, struct arena *arena);
 /* Responds to a successful registration of a service instance. */
