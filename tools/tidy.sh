@@ -195,7 +195,7 @@ grep -E '^src/node/.*\.c$' "$work/src" |
     }
     { seen[FILENAME] = 1 }
     /^[ \t]/ && match($0, steps) { found(substr($0, RSTART, RLENGTH - 1)) }
-    /call->waiter/ && match($0, /(replica_propose|forward_await_read_index)\(/) {
+    /call->waiter/ && match($0, /(replica_propose(_planned)?|forward_await_read_index)\(/) {
         found(substr($0, RSTART, RLENGTH - 1)) }
     END { for (key in allowed) if (("src/node/" allowed[key]) in seen && !(key in used))
         print "tools/pipeline_exceptions: remove " key ", which is no longer needed" }' \

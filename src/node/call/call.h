@@ -101,6 +101,7 @@ struct call {
     bool writes;      /* True if the request is a write, so its refusal goes to the audit log. */
     /* True if the raw write bypasses a guard with the "override" permission. */
     bool overrides_guard;
+    uint8_t conflicts; /* Lost attempts of the write that is proposed next (call_begin_retry). */
     /* A saved raw write, to be checked again if a concurrent write invalidates its guard check. */
     struct fenced_write *fenced;
     bool audited;  /* True once the outcome of the current attempt is in the audit log. */

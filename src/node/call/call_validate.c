@@ -137,6 +137,16 @@ bool call_validate_write(struct call *call)
     return false;
 }
 
+/* Large writes get fewer attempts, because each attempt uses memory in the call and space in the
+ * log. */
+bool call_begin_retry(struct call *call, unsigned attempts)
+{
+    _Static_assert(CALL_ATTEMPTS_MAX <= UINT8_MAX, "the count is sent in one byte");
+    call->conflicts = (uint8_t)attempts;
+    return attempts < CALL_ATTEMPTS_MIN ||
+           (attempts < CALL_ATTEMPTS_MAX && attempts * call->http.body.len <= CALL_RETRY_BYTES_MAX);
+}
+
 struct fenced_write {
     struct request request;
     unsigned attempts;
@@ -165,7 +175,7 @@ bool call_retry_raw_write(struct call *call, const struct reply *reply)
     call->audited = false;
     size_t bytes = (size_t)request_cost(&call->fenced->request);
     unsigned attempts = ++call->fenced->attempts;
-    if (call_may_retry(call, attempts) &&
+    if (call_begin_retry(call, attempts) &&
         (attempts < CALL_ATTEMPTS_MIN || attempts * bytes <= CALL_RETRY_BYTES_MAX))
         call_propose(call, &call->fenced->request);
     else
@@ -248,7 +258,7 @@ bool call_retry_if_stale(struct call *call, const struct reply *reply)
     if (!rest || !rest_again(rest, n->machine.kv, reply))
         return false;
     n->metrics.checks_again++;
-    enum err e = call_may_retry(call, ++rest->tries) ? ERR_OK : ERR_TOO_MANY_REQUESTS;
+    enum err e = call_begin_retry(call, ++rest->tries) ? ERR_OK : ERR_TOO_MANY_REQUESTS;
     if (e == ERR_OK)
         e = rest_plan_store_request(rest, n->machine.kv, &call->arena, &detail);
     if (e == ERR_OK)

@@ -299,6 +299,14 @@ static bool refuse_over_quota(struct call *call, const struct request *r)
     return true;
 }
 
+/* True if this member built the write or checked it against guards. Other raw writes and the steps
+ * of locks never wait for a turn. */
+static bool is_planned(const struct call *call, const struct request *r)
+{
+    bool keys = r->type == REQUEST_TXN || r->type == REQUEST_PUT || r->type == REQUEST_DELETE;
+    return keys && (r->fence || call->work->ops == &busy_ops || (call->rest && !r->plain));
+}
+
 /* Proposes a write. Also returns ERR_OK if the call was forwarded to another region or has already
  * been refused for the storage quota. */
 static enum err propose(struct call *call, const struct request *r)
@@ -329,7 +337,12 @@ static enum err propose(struct call *call, const struct request *r)
         fenced.fence = fence;
         r = &fenced;
     }
-    return call_lacks_leader(call) ? ERR_NO_LEADER : replica_propose(n, r, &call->waiter, 0);
+    if (call_lacks_leader(call))
+        return ERR_NO_LEADER;
+    uint8_t conflicts = call->conflicts;
+    call->conflicts = 0;
+    return is_planned(call, r) ? replica_propose_planned(n, r, &call->waiter, conflicts)
+                               : replica_propose(n, r, &call->waiter, 0);
 }
 
 void call_propose(struct call *call, const struct request *r)
@@ -400,19 +413,11 @@ enum err call_commit_pipelined_txn(struct call_request *request, const struct kv
     return e == ERR_OK ? replica_propose(call->node, &r, &call->waiter, 0) : e;
 }
 
-/* Large writes get fewer attempts, because each attempt uses memory in the call and space in the
- * log. */
-bool call_may_retry(const struct call *call, unsigned attempts)
-{
-    return attempts < CALL_ATTEMPTS_MIN ||
-           (attempts < CALL_ATTEMPTS_MAX && attempts * call->http.body.len <= CALL_RETRY_BYTES_MAX);
-}
-
 /* Retries a write whose compare failed. This member has applied the conflicting write, so the retry
  * sees it. The first retry usually succeeds, and therefore skips the retry queue. */
 static void retry(struct call_request *request)
 {
-    if (!call_may_retry(request->call, ++request->conflicts)) {
+    if (!call_begin_retry(request->call, ++request->conflicts)) {
         call_refuse(request, ERR_TOO_MANY_REQUESTS);
     } else if (request->conflicts == 1 ||
                retry_queue_join(&serve_of(request)->retry_queues, request)) {
@@ -461,46 +466,10 @@ void call_refuse(struct call_request *request, enum err e)
         call_end(call, e);
 }
 
-/* True if the REST call counts as a write for the audit log. Logins and a subscriber's
- * acknowledgements of pushed changes do not count, although they use POST. */
-static bool is_rest_write(const struct call *call)
-{
-    const struct rest_call *rest = call->rest;
-    return rest && rest->route >= 0 && rest_request_modifies_state(rest, &call->http) &&
-           !rest->dry_run && !rest->push && !span_is(call->http.path, "/v1/login");
-}
-
 static bool is_etcd_write(const struct call *call, const struct request *r)
 {
     return !call->rest && !call->waiter.dry_run && r->type != REQUEST_AUTHENTICATE &&
            request_writes(r);
-}
-
-/* Guesses from its method whether a call that was refused before decoding is a write. */
-static bool has_write_method(const struct call *call)
-{
-    const struct grpc_method *m = call->method;
-    if (call->waiter.dry_run || call->handler.ops->decode || (call->rest && !call_vault(call)))
-        return false;
-    if (!m)
-        return http_method_in_list("PUT, POST, PATCH, DELETE", call->http.method);
-    if (m->api == GRPC_CONFMAN)
-        return strcmp(m->name, "Set") == 0 || strcmp(m->name, "Delete") == 0;
-    return etcd_method_always_writes(m) || (!call->asked && strcmp(m->name, "Txn") == 0);
-}
-
-void call_audit_refusal(struct call *call, enum err e)
-{
-    if (call->audited || !call->node->params.audit_log[0])
-        return;
-    if (call->writes || is_rest_write(call)) {
-        audit_log_rejected_write(call, NULL, 0, e);
-    } else if (e == ERR_BODY_TOO_LARGE || e == ERR_MESSAGE_TOO_LARGE ||
-               e == ERR_REQUEST_TOO_LARGE) {
-        audit_log_oversized(call, e);
-    } else if (has_write_method(call)) {
-        audit_log_rejected_write(call, NULL, 0, e);
-    }
 }
 
 /* ---- waiting ---- */

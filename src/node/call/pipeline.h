@@ -48,8 +48,9 @@ enum {
     CALL_RETRY_BYTES_MAX = 16 << 20,
 };
 
-/* True if a write that has conflicted with other writes `attempts` times may be retried. */
-bool call_may_retry(const struct call *call, unsigned attempts);
+/* Prepares the call's next proposal after its write has conflicted `attempts` times. Returns false
+ * if the write may not be retried. */
+bool call_begin_retry(struct call *call, unsigned attempts);
 
 /* ---- describing a request ---- */
 

@@ -105,11 +105,13 @@ static bool complete_request(struct node *n, uint64_t id, uint64_t peer, enum pe
 void forward_command_to_leader(struct node *n, struct span command, struct proposal p)
 {
     struct ask a = { .type = PEER_FORWARD, .proposal = p };
-    struct peer_frame f = { .type = PEER_FORWARD };
-    f.forward.id = add_request(n, a);
-    f.forward.command = command;
+    uint64_t id = add_request(n, a), leader = n->state.replica->update.leader;
+    struct peer_frame f = { .type = PEER_FORWARD, .forward = { id, command } };
+    if (p.planned && peers_protocol_version(n, leader) >= peer_since(PEER_FORWARD_PLANNED))
+        f = (struct peer_frame){ .type = PEER_FORWARD_PLANNED,
+                                 .forward_planned = { id, p.conflicts, command } };
     n->metrics.forwarded++;
-    peers_send(n, n->state.replica->update.leader, &f);
+    peers_send(n, leader, &f);
 }
 
 void forward_membership_change(struct node *n, uint64_t base, struct span members,
@@ -393,10 +395,16 @@ static void on_lease_ttl_response(struct node *n, uint64_t from, const struct pe
 
 /* ---- requests from followers ---- */
 
-static void on_forward(struct node *n, uint64_t from, const struct peer_forward *m)
+static void on_forward(struct node *n, uint64_t from, const struct peer_frame *f)
 {
-    struct proposal p = { .peer = from, .id = m->id, .since_ms = loop_now_ms(n->loop) };
-    enum err e = proposer_add_forwarded(n, m->command, p);
+    bool planned = f->type == PEER_FORWARD_PLANNED;
+    struct proposal p = { .peer = from,
+                          .id = planned ? f->forward_planned.id : f->forward.id,
+                          .planned = planned,
+                          .conflicts = planned ? f->forward_planned.conflicts : 0,
+                          .since_ms = loop_now_ms(n->loop) };
+    enum err e =
+        proposer_add_forwarded(n, planned ? f->forward_planned.command : f->forward.command, p);
     if (e != ERR_OK)
         forward_send_proposal_result(n, &p, e, 0, 0);
 }
@@ -455,8 +463,8 @@ void forward_send_proposal_result(struct node *n, const struct proposal *p, enum
 
 void forward_on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 {
-    if (f->type == PEER_FORWARD)
-        on_forward(n, from, &f->forward);
+    if (f->type == PEER_FORWARD || f->type == PEER_FORWARD_PLANNED)
+        on_forward(n, from, f);
     else if (f->type == PEER_FORWARDED)
         on_forwarded(n, from, &f->forwarded);
     else if (f->type == PEER_READ)
@@ -473,6 +481,8 @@ void forward_on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
         on_lease_ttl_response(n, from, &f->looked);
     else if (f->type == PEER_CHANGE)
         on_change(n, from, &f->change);
+    else if (f->type == PEER_TURN || f->type == PEER_TURN_END)
+        write_turn_on_frame(n, from, f);
 }
 
 /* ---- lost requests and timeouts ---- */
@@ -526,6 +536,7 @@ void forward_fail_pending_requests(struct node *n)
 void forward_on_peer_lost(struct node *n, uint64_t peer)
 {
     fail_requests(n, peer, INT64_MAX, ERR_LEADER_FAILED);
+    write_turn_on_peer_lost(n, peer);
 }
 
 void forward_expire_requests(struct node *n)

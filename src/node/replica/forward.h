@@ -30,6 +30,8 @@ enum {
 struct proposal {
     struct waiter *waiter; /* NULL if there is none, or it timed out */
     bool timed_out;        /* It is already counted as failed. */
+    bool planned;          /* see replica_propose_planned */
+    uint8_t conflicts;     /* how many attempts the planned write has lost */
     bool own; /* only the leader may propose it; dropped when this node loses leadership */
     /* If the command expires a lease or clears its TTL checkpoint: the lease's id, so that a
      * failure can be retried. Otherwise 0. */

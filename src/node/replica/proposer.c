@@ -125,13 +125,20 @@ static struct request with_reserve_class(struct node *n, const struct request *r
     return copy;
 }
 
-enum err replica_propose(struct node *n, const struct request *r, struct waiter *t, int64_t lease)
+/* Queues the proposal of the command that was appended last. */
+static void push_proposal(struct node *n, struct proposal p)
+{
+    VEC_PUSH(&n->state.replica->command_ends, &n->alloc, n->state.replica->commands.len);
+    VEC_PUSH(&n->state.replica->submitted, &n->alloc, p);
+}
+
+static enum err propose(struct node *n, const struct request *r, struct proposal p)
 {
     struct request classified = with_reserve_class(n, r);
     r = &classified;
-    struct proposal p = {
-        .waiter = t, .own = is_leader_only(r), .lease = lease, .since_ms = loop_now_ms(n->loop)
-    };
+    struct waiter *t = p.waiter;
+    p.own = is_leader_only(r);
+    p.since_ms = loop_now_ms(n->loop);
     if (t && t->dry_run && r->type != REQUEST_AUTHENTICATE)
         return ERR_NOT_BUILT;
     if (t && t->ops->unconfirmed && t->ops->unconfirmed(t))
@@ -151,15 +158,30 @@ enum err replica_propose(struct node *n, const struct request *r, struct waiter 
     e = check_command_size(n->state.replica, start);
     if (e != ERR_OK)
         return e;
-    store_space_charge_write_to_reserve(n, r);
     if (t) {
         t->waiting++;
         p.note = t->ops->note ? t->ops->note(t, r) : NULL;
     }
-    VEC_PUSH(&n->state.replica->command_ends, &n->alloc, n->state.replica->commands.len);
-    VEC_PUSH(&n->state.replica->submitted, &n->alloc, p);
+    if (p.planned &&
+        write_turn_hold(n, span_from(buf_all(&n->state.replica->commands), start), &p)) {
+        n->state.replica->commands.len = start;
+    } else {
+        store_space_charge_write_to_reserve(n, r);
+        push_proposal(n, p);
+    }
     n->state.replica->has_new_work = true;
     return ERR_OK;
+}
+
+enum err replica_propose(struct node *n, const struct request *r, struct waiter *t, int64_t lease)
+{
+    return propose(n, r, (struct proposal){ .waiter = t, .lease = lease });
+}
+
+enum err replica_propose_planned(struct node *n, const struct request *r, struct waiter *t,
+                                 uint8_t conflicts)
+{
+    return propose(n, r, (struct proposal){ .waiter = t, .planned = true, .conflicts = conflicts });
 }
 
 enum err replica_propose_txn(struct node *n, const struct txn *t)
@@ -209,12 +231,8 @@ static enum err check_forwarded(struct node *n, struct span command, struct requ
     return e == ERR_OK ? store_space_admit_write(n, r) : e;
 }
 
-enum err proposer_add_forwarded(struct node *n, struct span command, struct proposal p)
+static enum err add_command(struct node *n, struct span command, struct proposal p)
 {
-    if (n->state.replica->update.role != RAFT_LEADER)
-        return ERR_NO_LEADER;
-    if (replica_is_overloaded(n, false))
-        return ERR_TOO_MANY_REQUESTS;
     struct request r, compact;
     enum err e = check_forwarded(n, command, &r);
     if (e != ERR_OK)
@@ -229,9 +247,24 @@ enum err proposer_add_forwarded(struct node *n, struct span command, struct prop
     if (e != ERR_OK)
         return e;
     store_space_charge_write_to_reserve(n, &r);
-    VEC_PUSH(&n->state.replica->command_ends, &n->alloc, n->state.replica->commands.len);
-    VEC_PUSH(&n->state.replica->submitted, &n->alloc, p);
+    push_proposal(n, p);
     return ERR_OK;
+}
+
+enum err proposer_add_forwarded(struct node *n, struct span command, struct proposal p)
+{
+    if (n->state.replica->update.role != RAFT_LEADER)
+        return ERR_NO_LEADER;
+    if (replica_is_overloaded(n, false))
+        return ERR_TOO_MANY_REQUESTS;
+    return write_turn_hold(n, command, &p) ? ERR_OK : add_command(n, command, p);
+}
+
+enum err proposer_add_released(struct node *n, struct span command, struct proposal p)
+{
+    p.confirmed_term = 0;              /* A revocation may have overtaken the write. */
+    p.since_ms = loop_now_ms(n->loop); /* The wait for a turn is not a sign of overload. */
+    return add_command(n, command, p);
 }
 
 static struct proposal *newest_proposal(struct node *n)
@@ -415,6 +448,7 @@ static void submitted_fail(struct node *n, size_t count, enum err e)
 void proposer_fail_all(struct node *n)
 {
     struct awaited *first;
+    write_turn_fail_all(n);
     large_delete_abort(n, ERR_TIMEOUT);
     submitted_fail(n, n->state.replica->submitted.n, ERR_STOPPED);
     while ((first = proposal_queue_peek(&n->state.replica->awaited)) != NULL) {
@@ -683,7 +717,9 @@ void proposer_process_pending(struct node *n)
     exclude_startup_from_leaderless_time(n);
     schedule_commit_record(n);
     leasing_retry_renewals(n);
+    write_turn_advance(n);
     submit(n);
+    write_turn_send_frames(n);
     start_disk_write(n);
     request_fences(n);
     n->state.replica->has_new_work = false;

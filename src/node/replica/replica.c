@@ -137,9 +137,9 @@ bool replica_is_backlogged(struct node *n)
 bool replica_is_overloaded(struct node *n, bool urgent)
 {
     struct replica *r = n->state.replica;
-    size_t pending = proposal_queue_count(&r->awaited) + r->submitted.n;
+    size_t pending = proposal_queue_count(&r->awaited) + r->submitted.n + r->turns.held.n;
     size_t asks = r->forward.asks.n - r->forward.asks_head;
-    size_t bytes = r->commands.len + r->records.len;
+    size_t bytes = r->commands.len + r->records.len + r->turns.held_bytes;
     size_t more = urgent ? PENDING_RESERVE : 0;
     bool is = pending >= (size_t)n->params.pending_max + more ||
               asks >= FORWARD_PENDING_MAX + more ||
@@ -221,6 +221,7 @@ static bool open_subsystem(struct node *n)
     r->disk_job.node = n;
     buf_open(&r->disk_job.records, &n->alloc);
     forward_open(n);
+    write_turn_open(n);
     transfer_open(n);
     machine_open(&n->machine, n->mem.store);
     n->machine.long_keys = LONG_KEYS;
@@ -247,6 +248,7 @@ static void close_subsystem(struct node *n)
     buf_close(&r->disk_job.records);
     proposal_queue_close(&r->awaited, &n->alloc);
     forward_close(n);
+    write_turn_close(n);
     VEC_CLOSE(&r->command_ends, &n->alloc);
     VEC_CLOSE(&r->submitted, &n->alloc);
     VEC_CLOSE(&r->renewals, &n->alloc);
@@ -261,8 +263,8 @@ static void measure_cluster(struct node *n, struct gauges *g)
     g->is_leader = n->state.replica->update.role == RAFT_LEADER;
     g->is_learner = cluster_is_learner(n);
     g->members = (double)n->state.replica->cluster.n;
-    g->proposals_pending =
-        (double)(proposal_queue_count(&n->state.replica->awaited) + n->state.replica->submitted.n);
+    g->proposals_pending = (double)(proposal_queue_count(&n->state.replica->awaited) +
+                                    n->state.replica->submitted.n + n->state.replica->turns.held.n);
     g->asks_pending =
         (double)(n->state.replica->forward.asks.n - n->state.replica->forward.asks_head);
     g->raft_term = (double)n->state.replica->update.term;

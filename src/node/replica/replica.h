@@ -38,6 +38,11 @@ enum {
  * nothing was proposed. */
 enum err replica_propose(struct node *n, const struct request *r, struct waiter *t,
                          int64_t lease) MUST_CHECK;
+/* Like replica_propose, for a write that was planned from this member's state. The leader may hold
+ * it back briefly, so later proposals can overtake it. `conflicts` counts its lost attempts.
+ * After a few, this member gets a turn to retry it undisturbed (write_turn.h). */
+enum err replica_propose_planned(struct node *n, const struct request *r, struct waiter *t,
+                                 uint8_t conflicts) MUST_CHECK;
 /* Proposes a transaction with the server's own permissions, without a waiter. Returns the errors of
  * replica_propose. A follower that cannot keep up with the log refuses with ERR_UNHEALTHY. It would
  * otherwise flood the log, because callers retry until they see the transaction applied locally. */

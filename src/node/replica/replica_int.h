@@ -11,6 +11,7 @@
 #include "node/replica/forward.h"
 #include "node/replica/replica.h"
 #include "node/replica/transfer.h"
+#include "node/replica/write_turn.h"
 
 enum {
     EXPIRE_PER_TURN = 1000, /* leases revoked per loop iteration (etcd lease/lessor.go) */
@@ -142,6 +143,7 @@ struct replica {
     struct awaited_queue awaited;   /* proposals whose log entries are not applied yet */
     struct forward forward;
     struct fences fences;
+    struct write_turns turns;
     struct cluster cluster;
     struct digests digests;
     struct transfer *transfer;                 /* snapshots, sent and received */
@@ -241,6 +243,8 @@ bool restored_dir_matches_options(struct node *n, const struct raft_start *start
 /* Like replica_propose, for a command that another member has forwarded. May also return
  * ERR_NO_LEADER or a validation error. */
 enum err proposer_add_forwarded(struct node *n, struct span command, struct proposal p) MUST_CHECK;
+/* Queues a write that was held back for a turn. It is checked now, like a forwarded command. */
+enum err proposer_add_released(struct node *n, struct span command, struct proposal p) MUST_CHECK;
 void proposal_report_failure(struct node *n, const struct proposal *p, enum err e);
 /* Passes an event to Raft with the current time, which Raft uses to check its leader lease.
  * proposer_step_raft_and_update also handles the resulting update. */

@@ -1,0 +1,39 @@
+/* Decides whether a refused call needs an audit record. */
+#include "api/rest/admin/region.h"
+#include "node/call/call_int.h"
+
+/* True if the REST call counts as a write for the audit log. Logins and a subscriber's
+ * acknowledgements of pushed changes do not count, although they use POST. */
+static bool is_rest_write(const struct call *call)
+{
+    const struct rest_call *rest = call->rest;
+    return rest && rest->route >= 0 && rest_request_modifies_state(rest, &call->http) &&
+           !rest->dry_run && !rest->push && !span_is(call->http.path, "/v1/login");
+}
+
+/* Guesses from its method whether a call that was refused before decoding is a write. */
+static bool has_write_method(const struct call *call)
+{
+    const struct grpc_method *m = call->method;
+    if (call->waiter.dry_run || call->handler.ops->decode || (call->rest && !call_vault(call)))
+        return false;
+    if (!m)
+        return http_method_in_list("PUT, POST, PATCH, DELETE", call->http.method);
+    if (m->api == GRPC_CONFMAN)
+        return strcmp(m->name, "Set") == 0 || strcmp(m->name, "Delete") == 0;
+    return etcd_method_always_writes(m) || (!call->asked && strcmp(m->name, "Txn") == 0);
+}
+
+void call_audit_refusal(struct call *call, enum err e)
+{
+    if (call->audited || !call->node->params.audit_log[0])
+        return;
+    if (call->writes || is_rest_write(call)) {
+        audit_log_rejected_write(call, NULL, 0, e);
+    } else if (e == ERR_BODY_TOO_LARGE || e == ERR_MESSAGE_TOO_LARGE ||
+               e == ERR_REQUEST_TOO_LARGE) {
+        audit_log_oversized(call, e);
+    } else if (has_write_method(call)) {
+        audit_log_rejected_write(call, NULL, 0, e);
+    }
+}

@@ -1,0 +1,223 @@
+/* Gives members turns for their contended writes; write_turn.h describes the protocol. */
+#include "node/replica/replica_int.h"
+#include "node/replica/peers.h"
+
+static void on_timer(void *context)
+{
+    node_request_loop_iteration(context);
+}
+
+void write_turn_open(struct node *n)
+{
+    n->state.replica->turns.timer = (struct loop_timer){ .callback = on_timer, .context = n };
+}
+
+void write_turn_close(struct node *n)
+{
+    struct write_turns *t = &n->state.replica->turns;
+    for (size_t i = 0; i < t->held.n; i++)
+        buf_close(&t->held.items[i].command);
+    VEC_CLOSE(&t->held, &n->alloc);
+    if (t->timer.place)
+        loop_timer_clear(n->loop, &t->timer);
+}
+
+/* ---- held writes ---- */
+
+static uint64_t origin_of(const struct node *n, const struct proposal *p)
+{
+    return p->peer ? p->peer : n->header.member_id;
+}
+
+static bool is_contended(const struct proposal *p)
+{
+    return p->conflicts >= WRITE_TURN_CONFLICTS;
+}
+
+static bool must_wait(const struct node *n, const struct proposal *p)
+{
+    return p->planned && (is_contended(p) || n->state.replica->turns.member) &&
+           replica_is_leader(n);
+}
+
+bool write_turn_hold(struct node *n, struct span command, const struct proposal *p)
+{
+    struct write_turns *t = &n->state.replica->turns;
+    if (!must_wait(n, p) || (p->peer && !peers_connected(n, p->peer)))
+        return false;
+    struct held_write w = { .proposal = *p };
+    buf_open(&w.command, &n->alloc);
+    buf_span(&w.command, command);
+    VEC_PUSH(&t->held, &n->alloc, w);
+    t->held_bytes += command.len;
+    return true;
+}
+
+static void release_write(struct node *n, struct held_write *w)
+{
+    enum err e = w->proposal.refused;
+    if (e == ERR_OK)
+        e = proposer_add_released(n, buf_all(&w->command), w->proposal);
+    n->state.replica->turns.held_bytes -= w->command.len;
+    buf_close(&w->command);
+    if (e != ERR_OK)
+        proposal_report_failure(n, &w->proposal, e);
+}
+
+/* Proposes the contended writes of `member`, which may be 0, and the writes that need not wait.
+ * Fails those that are marked as refused. */
+static void release_writes(struct node *n, uint64_t member)
+{
+    struct write_turns *t = &n->state.replica->turns;
+    size_t kept = 0, count = 0, first = 0;
+    if (!t->held.n)
+        return;
+    /* The writes leave the list first, because a callback may propose again. */
+    struct held_write *released = ARENA_ARRAY(&n->turn, struct held_write, t->held.n);
+    for (size_t i = 0; i < t->held.n; i++) {
+        const struct proposal *p = &t->held.items[i].proposal;
+        if (p->refused || !must_wait(n, p) || (is_contended(p) && origin_of(n, p) == member))
+            released[count++] = t->held.items[i];
+        else
+            t->held.items[kept++] = t->held.items[i];
+    }
+    t->held.n = kept;
+    for (size_t i = 1; i < count; i++)
+        if (released[i].proposal.conflicts > released[first].proposal.conflicts)
+            first = i;
+    for (size_t i = 0; i < count; i++)
+        release_write(n, &released[(first + i) % count]);
+}
+
+/* ---- turns ---- */
+
+static int64_t backoff_end_ms(const struct write_turns *t, uint64_t member)
+{
+    int64_t until_ms = 0;
+    for (size_t i = 0; i < RAFT_MEMBERS_MAX; i++)
+        if (t->backoffs[i].member == member && t->backoffs[i].until_ms > until_ms)
+            until_ms = t->backoffs[i].until_ms;
+    return until_ms;
+}
+
+static void end_turn(struct node *n)
+{
+    struct write_turns *t = &n->state.replica->turns;
+    int64_t now_ms = loop_now_ms(n->loop), took_ms = now_ms - t->since_ms;
+    int64_t backoff_ms = took_ms < WRITE_TURN_MS ? took_ms : WRITE_TURN_BACKOFF_MS;
+    struct turn_backoff *oldest = t->backoffs;
+    for (size_t i = 1; i < RAFT_MEMBERS_MAX; i++)
+        if (t->backoffs[i].until_ms < oldest->until_ms)
+            oldest = &t->backoffs[i];
+    if (t->member != n->header.member_id)
+        *oldest = (struct turn_backoff){ t->member, now_ms + backoff_ms };
+    n->metrics.write_turns_expired += took_ms >= WRITE_TURN_MS;
+    release_writes(n, t->member);
+    t->member = t->index = 0;
+    release_writes(n, 0);
+}
+
+/* Gives the turn to the member with the oldest held write, among those that may have one now. */
+static void begin_next_turn(struct node *n)
+{
+    struct write_turns *t = &n->state.replica->turns;
+    int64_t now_ms = loop_now_ms(n->loop), wake_ms = now_ms + WRITE_TURN_MS;
+    for (size_t i = 0; i < t->held.n; i++) {
+        uint64_t member = origin_of(n, &t->held.items[i].proposal);
+        int64_t until_ms = backoff_end_ms(t, member);
+        if (until_ms <= now_ms) {
+            n->metrics.write_turns++;
+            t->member = member;
+            t->since_ms = now_ms;
+            wake_ms = now_ms + WRITE_TURN_MS;
+            release_writes(n, member);
+            break;
+        }
+        if (until_ms < wake_ms)
+            wake_ms = until_ms;
+    }
+    loop_timer_set(n->loop, &t->timer, wake_ms);
+}
+
+static bool is_turn_over(const struct node *n)
+{
+    const struct write_turns *t = &n->state.replica->turns;
+    return !replica_is_leader(n) || loop_now_ms(n->loop) - t->since_ms >= WRITE_TURN_MS ||
+           (t->member == n->header.member_id && t->index && n->machine.applied_index >= t->index);
+}
+
+void write_turn_advance(struct node *n)
+{
+    const struct write_turns *t = &n->state.replica->turns;
+    if (t->member && is_turn_over(n))
+        end_turn(n);
+    if (t->member || !t->held.n)
+        return;
+    if (replica_is_leader(n))
+        begin_next_turn(n);
+    else
+        release_writes(n, 0);
+}
+
+/* A contended write can stay pending behind a proposal that waits for a read barrier. */
+static bool has_pending_contended_write(const struct replica *r)
+{
+    for (size_t i = 0; i < r->submitted.n; i++)
+        if (is_contended(&r->submitted.items[i]))
+            return true;
+    return false;
+}
+
+void write_turn_send_frames(struct node *n)
+{
+    struct replica *r = n->state.replica;
+    struct write_turns *t = &r->turns;
+    if (t->member && !t->index && !has_pending_contended_write(r)) {
+        t->index = raft_last_index(r->raft);
+        struct peer_frame f = { .type = PEER_TURN, .turn = { t->index } };
+        if (t->member == n->header.member_id)
+            node_request_loop_iteration(n); /* If its writes were refused, the turn is over. */
+        else if (peers_protocol_version(n, t->member) >= peer_since(PEER_TURN))
+            peers_send(n, t->member, &f);
+    }
+    if (t->granted_by && n->machine.applied_index >= t->granted_index &&
+        !has_pending_contended_write(r)) {
+        struct peer_frame f = { .type = PEER_TURN_END, .turn_end = { t->granted_index } };
+        if (peers_protocol_version(n, t->granted_by) >= peer_since(PEER_TURN_END))
+            peers_send(n, t->granted_by, &f);
+        t->granted_by = 0;
+    }
+}
+
+void write_turn_on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
+{
+    struct write_turns *t = &n->state.replica->turns;
+    if (f->type == PEER_TURN) {
+        t->granted_by = from;
+        t->granted_index = f->turn.index;
+    } else if (from == t->member && f->turn_end.index == t->index) {
+        end_turn(n);
+    }
+}
+
+void write_turn_on_peer_lost(struct node *n, uint64_t peer)
+{
+    struct write_turns *t = &n->state.replica->turns;
+    for (size_t i = 0; i < t->held.n; i++)
+        if (t->held.items[i].proposal.peer == peer)
+            t->held.items[i].proposal.refused = ERR_NO_LEADER;
+    if (t->member == peer)
+        end_turn(n);
+    else
+        release_writes(n, 0);
+    node_request_loop_iteration(n);
+}
+
+void write_turn_fail_all(struct node *n)
+{
+    struct write_turns *t = &n->state.replica->turns;
+    t->member = t->index = 0;
+    for (size_t i = 0; i < t->held.n; i++)
+        t->held.items[i].proposal.refused = ERR_STOPPED;
+    release_writes(n, 0);
+}

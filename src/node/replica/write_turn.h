@@ -1,0 +1,63 @@
+/* write_turn: lets a write that keeps conflicting commit, by briefly holding back its rivals.
+ *
+ * A planned write compares the state that its member planned it from. A follower's state is a round
+ * trip old, so a steady writer nearer to the leader could defeat every attempt. The leader
+ * therefore gives turns to the members that have contended writes, in order of arrival:
+ *
+ * 1. It proposes the member's contended writes, and then holds back all planned writes.
+ * 2. It sends its last log index in TURN.
+ * 3. The member applies the log up to that index. Its writes that fail there are planned again,
+ *    from a state that no held write can change. It forwards them, and then sends TURN_END.
+ * 4. The leader proposes these writes, beginning with the one that has lost most often, and then
+ *    the held writes that are not contended.
+ *
+ * Turns affect only liveness: the compares still decide, and a held write is checked for admission
+ * when it is released. Other writes may overtake it, because its client still waits for it. */
+#pragma once
+#include "io/loop/loop.h"
+#include "node/replica/forward.h"
+
+enum {
+    WRITE_TURN_CONFLICTS = 3, /* A write is contended once it has lost this many attempts. */
+    WRITE_TURN_MS = 500,      /* the longest turn */
+    /* How long a follower waits for its next turn if the last one timed out. Otherwise it waits as
+     * long as the last one took, so that a slow follower leaves time for the other members. */
+    WRITE_TURN_BACKOFF_MS = 2000,
+};
+
+struct held_write {
+    struct proposal proposal;
+    struct buf command;
+};
+
+struct turn_backoff {
+    uint64_t member;
+    int64_t until_ms;
+};
+
+struct write_turns {
+    /* The leader's state. */
+    uint64_t member; /* who has the turn; 0 if nobody has */
+    uint64_t index;  /* the index that this member must apply; 0 until it is known */
+    int64_t since_ms;
+    VEC(struct held_write) held; /* in order of arrival */
+    size_t held_bytes;
+    struct turn_backoff backoffs[RAFT_MEMBERS_MAX];
+    struct loop_timer timer;
+
+    /* A follower's state: the sender and index of the TURN that it has not answered yet, or 0. */
+    uint64_t granted_by, granted_index;
+};
+
+void write_turn_open(struct node *n);
+void write_turn_close(struct node *n);
+/* Returns true if the write must wait, and then keeps the proposal and a copy of the command. */
+bool write_turn_hold(struct node *n, struct span command, const struct proposal *p);
+/* Ends and begins turns, and releases the writes that need not wait any longer. */
+void write_turn_advance(struct node *n);
+/* Sends TURN or TURN_END if it is due. Called after the pending proposals were submitted. */
+void write_turn_send_frames(struct node *n);
+void write_turn_on_frame(struct node *n, uint64_t from, const struct peer_frame *f);
+/* Ends the peer's turn and drops its held writes. After a restart it uses their ids again. */
+void write_turn_on_peer_lost(struct node *n, uint64_t peer);
+void write_turn_fail_all(struct node *n); /* at shutdown */

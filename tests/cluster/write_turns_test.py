@@ -1,0 +1,110 @@
+"""Unconditional writes at a delayed follower commit although faster members keep conflicting."""
+import contextlib
+import itertools
+import os
+import threading
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from lib.cluster import Cluster, Member
+from lib.discovery import SECONDS, Request, b64
+from lib.node import free_port, wait_until
+
+pytestmark = pytest.mark.check
+Write = Callable[[Member], None]
+serial = itertools.count()
+consul_ports: dict[int, int] = {}
+
+
+def put(port: int, path: str, body: object) -> None:
+    status, answer = Request(port, "PUT", "/v1/" + path, body).result()
+    assert status < 300, (path, answer)
+
+
+def config(member: Member) -> None:
+    put(member.port, "config/plain/%d" % next(serial), {"value": 1})
+
+
+def reference(member: Member) -> None:
+    put(member.port, "config/url", {"value": "${host}/%d" % next(serial)})
+
+
+def flag(member: Member) -> None:
+    put(member.port, "flags/f", {"variants": {"a": next(serial)}, "defaultVariant": "a"})
+
+
+def environment(member: Member) -> None:
+    put(member.port, "environments/e%d" % next(serial), {"parent": "default"})
+
+
+def secret(member: Member) -> None:
+    put(member.port, "secrets/s", {"data": {"a": str(next(serial))}})
+
+
+def consul_txn(member: Member) -> None:
+    put(consul_ports[member.number], "txn",
+        [{"KV": {"Verb": "set", "Key": "t/a", "Value": b64(str(next(serial)))}},
+         {"KV": {"Verb": "get-tree", "Key": "t/"}}])
+
+
+@pytest.fixture(name="cluster", scope="module")
+def start_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    key = tmp_path_factory.mktemp("seal") / "key"
+    key.touch(0o600)
+    key.write_text(os.urandom(32).hex())
+    cluster = Cluster(3, proxied=True,
+                      args=["--seal-key-file", str(key), "--election-timeout-ms", "2000"])
+    for member in cluster.members.values():
+        port = consul_ports[member.number] = free_port()
+        member.args = [*member.args, "--listen-consul", "127.0.0.1:%d" % port]
+    with cluster:
+        put(cluster.leader().port, "schemas/port", {"type": "integer"})
+        put(cluster.leader().port, "config/host", {"value": "db"})
+        yield cluster
+
+
+@contextlib.contextmanager
+def writing(write: Write, *members: Member) -> Iterator[None]:
+    """Repeats the write at each member during the block. Every write must succeed."""
+    stop = threading.Event()
+
+    def repeat(member: Member) -> None:
+        while not stop.is_set():
+            write(member)
+    with ThreadPoolExecutor(len(members)) as pool:
+        writers = [pool.submit(repeat, member) for member in members]
+        try:
+            yield
+        finally:
+            stop.set()
+        for writer in writers:
+            writer.result()
+
+
+def test_uncontended_writes_take_no_turn(cluster: Cluster) -> None:
+    before = cluster.leader().metrics()["confman_write_turns_total"]
+    for member in cluster.members.values():
+        reference(member)
+    assert cluster.leader().metrics()["confman_write_turns_total"] == before
+
+
+@pytest.mark.parametrize("rival, write", [
+    (reference, config), (reference, flag), (config, environment), (secret, secret),
+    (consul_txn, consul_txn)])
+def test_a_delayed_follower_commits(cluster: Cluster, rival: Write, write: Write) -> None:
+    slow, fast = cluster.followers()
+    cluster.delay([slow.number], 15)
+    with writing(rival, cluster.leader(), fast), ThreadPoolExecutor(3) as pool:
+        list(pool.map(write, [slow] * 3))
+
+
+def test_a_turn_ends_if_its_member_is_too_slow(cluster: Cluster) -> None:
+    leader, slow = cluster.leader(), cluster.followers()[0]
+    before = leader.metrics()["confman_write_turns_expired_total"]
+    cluster.delay([slow.number], 280)
+    with writing(reference, leader), writing(config, slow):
+        wait_until(lambda: leader.metrics()["confman_write_turns_expired_total"] > before, SECONDS,
+                   "a turn times out")
+        cluster.delay([slow.number], 15)
