@@ -215,6 +215,31 @@ class Standby(unittest.TestCase):
         eventually(lambda: copy.count("confman/conflict/") < 2)
         self.assertEqual([c["key"] for c in copy.get("conflicts")["items"]], ["r/restored"])
 
+    def test_lost_regions_can_be_removed_in_any_order(self) -> None:
+        f = self.enterContext(Federation(eu=1, ap=1, us=1))
+        f.join()[0].cli("snapshot", "save", f.folder + "/backup.snap")
+        for m in f.members:
+            m.kill()
+        copy = self.restore_elsewhere(f, f.folder + "/backup.snap", number=41)
+        self.assertIn("waits for ap", copy.cli("region", "remove", "us", "--force", status=1))
+        copy.cli("region", "remove", "ap", "--force")
+        copy.cli("region", "rejoin", "--force")
+        copy.do("PUT", "config/k", dict(value=1))
+
+    def test_discard_all_includes_conflicts_whose_value_is_current(self) -> None:
+        f = self.enterContext(Federation(eu=1, us=1))
+        eu, us = f.join()
+        eu.cli("region", "share", "r/", "replicated")
+        f.settle()
+        with f.without(us):
+            for r in eu, us:
+                r.do("PUT", "keys/r/k", r.name)
+        lost = eventually(lambda: eu.get("conflicts")["items"])[0]["lost"]["region"]
+        eu.do("PUT", "keys/r/k", lost)
+        self.assertEqual(eu.get("conflicts?region=*")["items"], [])
+        eu.cli("region", "discard-all", lost, "--reason", "concurrent")
+        self.assertEqual([r.count("confman/conflict/") for r in (eu, us)], [0, 0])
+
     def test_a_backup_of_a_new_standby_keeps_its_writes(self):
         f = self.enterContext(Federation(eu=1, us=1))
         eu, us = f.join()

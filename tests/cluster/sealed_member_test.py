@@ -1,4 +1,5 @@
 """A rotated secret reaches applications whose member is sealed. A new key file seals no member."""
+import contextlib
 import subprocess
 import tempfile
 import unittest
@@ -6,9 +7,10 @@ import unittest
 import pytest
 
 from lib.cluster import Cluster
+from lib.etcd_api import pb
 from lib.node import confman_bin, confman_only, wait_until
 from lib.region_secrets import new_shares, put, reads, unseal
-from lib.regions import Federation, eventually, request
+from lib.regions import Federation, Region, eventually
 from lib.seal import make_key
 from lib.secret_kit import SecretsCase
 
@@ -82,6 +84,11 @@ class NewKeyFileTest(unittest.TestCase):
         self.secret(b, "get", "before")
 
 
+def local_seal_config(region: Region) -> bytes:
+    with contextlib.closing(region.door.api()) as api:
+        return api.Range(pb.RangeRequest(key=b"confman/seal-config"), timeout=60).kvs[0].value
+
+
 @confman_only
 @pytest.mark.check
 class RegionsTest(unittest.TestCase):
@@ -97,26 +104,16 @@ class RegionsTest(unittest.TestCase):
         unseal(us, new)
         self.assertTrue(reads(us, "db"))
 
-    def test_a_sealed_follower_passes_forwarded_requests_to_its_leader(self) -> None:
-        both = self.enterContext(Federation(eu=2, us=1))
+    def test_a_removed_region_shows_the_last_seal(self) -> None:
+        both = self.enterContext(Federation(eu=1, us=1))
         eu, us = both.join()
-        put(us, "db")
-        status = eu.door.status(30)
-        leader, follower = eu.members[::1 if status.leader == status.header.member_id else -1]
-        # With only this address, us must send its requests to the follower.
-        eu.cli("region", "add", "eu", "--peer", follower.peer)
-        both.settle()
-        self.assertLess(request(follower.port, "POST", "/v1/seal/seal").status, 300)
-        eventually(lambda: us.ask("GET", "secrets/db?consistency=home").status == 200)
-        self.assertTrue(reads(us, put(us, "forwarded")))
-
-        write = "PUT", "secrets/db?consistency=GLOBAL_QUORUM", dict(data=dict(k="v"))
-        eventually(lambda: us.do(*write)
-                   and leader.metrics()["confman_region_quorums_early_total"],
-                   "the leader asks the other region for its vote")
-        us.do(*write, Idempotency_Key="once")
-        self.assertEqual(us.ask(*write, Idempotency_Key="once").status, 409)
-
-        request(leader.port, "POST", "/v1/seal/seal")
-        self.assertIn("sealed on member %s of region eu" % leader.name,
-                      us.cli("secret", "put", "db", "k=v", status=1))
+        put(eu, "db")
+        shares = new_shares(eu, renew=True)
+        eventually(lambda: us.get("seal").get("threshold") == 2)
+        unseal(us, shares)
+        eu.cli("region", "home", "confman/", "us")
+        us.do("POST", "seal/init", dict(shares=5, threshold=3, renew=True))
+        eventually(lambda: local_seal_config(eu) == local_seal_config(us))
+        us.cli("region", "remove", "eu")
+        eventually(lambda: not eu.get("seal").get("root_keys"))
+        self.assertEqual(eu.get("seal")["threshold"], 3)

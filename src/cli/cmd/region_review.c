@@ -73,9 +73,11 @@ void region_warn_unreachable(const json_t *answer)
 }
 
 /* Appends the conflicts that `matches` accepts for the named region to the array `found`, oldest
- * first and without their values. Sets *incomplete if some region did not answer. */
-static int fetch_conflicts(const struct options *o, bool (*matches)(const json_t *, const char *),
-                           json_t *found, bool *incomplete)
+ * first and without their values. `scope` is "*" for all regions, or NULL for the called one.
+ * Sets *incomplete if some region did not answer. */
+static int fetch_conflicts(const struct options *o, const char *scope,
+                           bool (*matches)(const json_t *, const char *), json_t *found,
+                           bool *incomplete)
 {
     json_t *page = NULL;
     int status;
@@ -83,7 +85,7 @@ static int fetch_conflicts(const struct options *o, bool (*matches)(const json_t
         struct buf path;
         buf_open(&path, &cli_heap);
         buf_text(&path, "/v1/conflicts");
-        path_query(&path, "region", "*");
+        path_query(&path, "region", scope);
         path_query(&path, "prefix", o->n_args > 2 ? o->args[2] : NULL);
         path_query(&path, "page_token", page ? jsonr_get_string(page, "next_page_token") : NULL);
         json_decref(page);
@@ -116,7 +118,7 @@ int cli_print_conflicts_lost_with_region(const struct options *o, const json_t *
         return 0;
     json_t *found = json_array();
     bool incomplete = false;
-    int status = fetch_conflicts(o, is_only_in, found, &incomplete);
+    int status = fetch_conflicts(o, "*", is_only_in, found, &incomplete);
     size_t n = json_array_size(found), limit = (size_t)option_number(o, "limit");
     for (size_t i = 0; i < n && (!limit || i < limit); i++) {
         const json_t *c = json_array_get(found, i);
@@ -220,6 +222,22 @@ static void move_to_front(json_t *conflicts, const char *prefix, bool exact)
     }
 }
 
+/* The list of all regions hides a conflict while its key has the lost value. Adds such conflicts
+ * from the called region's own list, or they would reappear when the key changes. */
+static int add_hidden_conflicts(const struct options *o, json_t *found, bool *incomplete)
+{
+    json_t *local = json_array(), *ids = json_object();
+    int status = fetch_conflicts(o, NULL, was_written_in, local, incomplete);
+    for (size_t i = 0; i < json_array_size(found); i++)
+        json_object_set_new(ids, jsonr_get_string(json_array_get(found, i), "id"), json_true());
+    for (size_t i = 0; i < json_array_size(local); i++)
+        if (!json_object_get(ids, jsonr_get_string(json_array_get(local, i), "id")))
+            json_array_append(found, json_array_get(local, i));
+    json_decref(local);
+    json_decref(ids);
+    return status;
+}
+
 static int review(const struct options *o, bool restore)
 {
     if (!is_known_reason(option_text_or(o, "reason", "moved")))
@@ -227,7 +245,9 @@ static int review(const struct options *o, bool restore)
                          "--reason must be expelled, moved, local, revoked, repair or concurrent");
     json_t *written = json_array(), *outcomes = json_object();
     bool incomplete = false;
-    int status = fetch_conflicts(o, was_written_in, written, &incomplete);
+    int status = fetch_conflicts(o, "*", was_written_in, written, &incomplete);
+    if (!status && !restore)
+        status = add_hidden_conflicts(o, written, &incomplete);
     json_t *found = select_by_reason(o, written);
     json_decref(written);
     order_deletions_last(found);

@@ -127,7 +127,10 @@ static void raise_seal_alarm(struct region *r, const struct remote *x)
 {
     struct span self = regions_local_name(r->n->machine.regions);
     if (seal_is_unsealed(r->n))
-        region_alarms_raise(r, TROUBLE_SEAL, x->name, "%s has another seal key", x->channel.name);
+        region_alarms_raise(
+            r, TROUBLE_SEAL, x->name,
+            "%s has another seal key, or its leader has not been unsealed since the seal changed",
+            x->channel.name);
     /* A sealed member raises the alarm only if it is the leader. A sealed follower cannot tell
      * which of the two regions has the wrong key. */
     else if (replica_is_leader(r->n))

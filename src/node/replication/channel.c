@@ -283,6 +283,8 @@ static void on_frame(struct node *n, struct line *l, struct span bytes)
         region_ping_on_frame(r, probe, &f);
     else if (!l->owner && f.type == FEED_HELLO)
         on_hello(r, l, &f.hello);
+    else if (l->owner && ((struct channel *)l->owner)->is_fallback)
+        fallback_on_frame(r, l->owner, &f);
     else if (!l->owner || !dispatch(r, l->owner, &f))
         region_conn_disconnect(l, "it sent a frame out of place");
     region_schedule_work(r, 0);
@@ -295,6 +297,8 @@ static void on_down(struct node *n, struct line *l, const char *why)
     struct channel *c = probe ? NULL : l->owner;
     if (probe) {
         region_ping_on_disconnect(probe, why);
+    } else if (c && c->is_fallback) {
+        fallback_on_disconnect(r, c);
     } else if (c && c->remote) {
         channel_down(r, c);
         remote_region_on_disconnect(r, c->remote, why);

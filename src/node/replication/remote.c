@@ -9,6 +9,9 @@ enum {
     /* How long to stay connected to a region that knows it was removed, so that the response to its
      * removal request can be delivered. */
     FAREWELL_MS = 30000,
+    /* How long to stay with a member that reports stale state. It needs a tick to decline its
+     * requests, and the next member must be connected before the region counts as away. */
+    STALE_MS = 2000,
     SILENCE_MS = 10000, /* a silent connection is closed after this, even if TCP is alive */
 };
 
@@ -199,12 +202,13 @@ static void check_connection(struct region *r, struct channel *c)
 {
     const struct region_info *info = c->remote && !c->member ? info_of(r, c->remote->name) : NULL;
     bool listed = !info;
+    int64_t patience_ms = c->origin && c->heard_ms > c->fresh_ms ? STALE_MS : REGION_AWAY_MS;
     region_channel_check_protocol(r, c);
     for (size_t i = 0; info && i < info->n_urls; i++)
         listed |= span_is(info->urls[i], c->remote->url);
     if (!listed)
         region_conn_disconnect(c->line, "the region has other addresses now");
-    else if (info && info->n_urls > 1 && region_now_ms(r) - c->fresh_ms > REGION_AWAY_MS &&
+    else if (info && info->n_urls > 1 && region_now_ms(r) - c->fresh_ms > patience_ms &&
              !region_conn_is_mid_frame(c->line))
         region_conn_disconnect(c->line, "the member is silent, or has lost touch with its leader");
     else if (region_now_ms(r) - c->heard_ms > SILENCE_MS && !region_conn_is_mid_frame(c->line))
@@ -213,6 +217,7 @@ static void check_connection(struct region *r, struct channel *c)
 
 void remote_regions_tick(struct region *r)
 {
+    fallbacks_tick(r);
     dial_regions_of(r, region_active_table(r));
     dial_regions_of(r, regions_proposed_table(r->n->machine.regions));
     dial_leader(r, region_federation_id(r) ? replica_leader_id(r->n) : 0);
@@ -232,6 +237,7 @@ void remote_regions_tick(struct region *r)
 void remote_regions_close(struct region *r)
 {
     dial_leader(r, 0);
+    fallbacks_close(r);
     while (r->remotes.n)
         remote_close(r, r->remotes.items[--r->remotes.n]);
     VEC_CLOSE(&r->remotes, &r->n->alloc);

@@ -94,6 +94,10 @@ bool region_may_lack_quorum_writes(const struct node *n, struct span key);
 
 /* ---- forwarded requests, on any member ---- */
 
+/* As the first header of an error response: the request had no effect, and another member of the
+ * same region may be able to serve it. */
+#define DECLINED_HEADER "x-confman-declined"
+
 /* Receives the response to a forwarded request; `a` is NULL on an error. ERR_REGION_UNREACHABLE
  * means that nothing was sent; ERR_TIMEOUT means that the outcome is unknown. */
 typedef void region_forward_callback(void *context, enum err e, const struct feed_answer *a);

@@ -43,8 +43,9 @@ struct channel {
     uint64_t member; /* the peer's member id if it is in this cluster, else 0 */
     char name[REGION_NAME_MAX + 1];
     bool up;
-    uint8_t version; /* the protocol version that both ends agreed on */
-    uint8_t offered; /* the newest version that this end offered */
+    bool is_fallback; /* see fallback.c */
+    uint8_t version;  /* the protocol version that both ends agreed on */
+    uint8_t offered;  /* the newest version that this end offered */
     /* True if the peer's last heartbeat showed up-to-date state and a writer id that is still in
      * use. */
     bool current;
@@ -247,6 +248,7 @@ struct region {
     VEC(struct remote *) remotes;
     struct remote *leader;          /* this cluster's leader, while this member is a follower */
     VEC(struct channel *) channels; /* inbound and outbound */
+    VEC(struct fallback *) fallbacks;
     struct intakes intakes;
     struct fence fence;
     struct standby standby;
@@ -448,8 +450,22 @@ void standby_tick(struct region *r);
 /* Returns a region that keeps this standby cluster from becoming active, or an empty name. Each
  * other region must first report that it hears from no other cluster acting as our region. */
 struct span standby_find_region_that_blocks_takeover(struct region *r);
+/* True if the report of region `name` is missing, and no other region hears such a cluster. */
+bool standby_awaits_region(struct region *r, struct span name);
 enum err standby_take_over(struct region *r, struct waiter *t);
 void standby_raise_alarms(struct region *r);
+
+/* ---- fallback.c ---- */
+
+/* Returns a connection to a member of `region` that can take a request, and keeps it open until
+ * `deadline_ms`. `tried` is a bit mask of the addresses to skip; the chosen one is added. If the
+ * result is NULL, `connecting` says whether a connection is still being opened. */
+struct channel *fallback_choose(struct region *r, const struct region_info *region, uint32_t *tried,
+                                int64_t deadline_ms, bool *connecting);
+void fallback_on_frame(struct region *r, struct channel *c, const struct feed_frame *f);
+void fallback_on_disconnect(struct region *r, struct channel *c);
+void fallbacks_tick(struct region *r);
+void fallbacks_close(struct region *r);
 
 /* ---- request.c, task.c, exposure.c ---- */
 

@@ -1,5 +1,6 @@
 /* Forwards client requests to another region or to this region's leader, and returns the
- * responses. If the link to a region is down, a third region relays the request. */
+ * responses. If the link to a region is down, a third region relays the request. If a member
+ * declines a request, the other members of its region are tried, each at most once. */
 #include "node/replication/replication_int.h"
 
 enum {
@@ -24,7 +25,10 @@ struct region_forwarded_request {
     char from[REGION_NAME_MAX + 1];
     struct region_caller caller; /* where the response to a relayed request goes */
     struct buf frame;
-    int64_t begun_ms, deadline_ms;
+    struct buf declined; /* the first ANSWER frame that declined the request */
+    uint32_t tried;      /* the region's addresses that it was sent to, as a bit mask */
+    int64_t begun_ms;    /* when the current attempt began */
+    int64_t deadline_ms;
     enum err failed;
     region_forward_callback *done;
     void *context;
@@ -46,7 +50,9 @@ void region_forward_cancel(struct node *n, struct region_forwarded_request *f)
     CHECK(at < r->forwardings.n);
     memmove(r->forwardings.items + at, r->forwardings.items + at + 1,
             (--r->forwardings.n - at) * sizeof(struct region_forwarded_request *));
+    mem_wipe(f->frame.data, f->frame.len); /* the request may contain a secret */
     buf_close(&f->frame);
+    buf_close(&f->declined);
     mem_free(&n->alloc, f, sizeof(*f));
 }
 
@@ -66,6 +72,26 @@ static void finish(struct region *r, struct region_forwarded_request *f, enum er
         region_send_response(r->n, caller, a ? a : &none);
     else
         done(context, e, a);
+}
+
+static void finish_with_answer(struct region *r, struct region_forwarded_request *f,
+                               const struct feed_answer *a)
+{
+    if (a->status > STATUS_UNKNOWN)
+        finish(r, f, ERR_OK, a);
+    else
+        finish(r, f, a->status == STATUS_UNKNOWN ? ERR_TIMEOUT : ERR_REGION_UNREACHABLE, NULL);
+}
+
+/* Reports why the request was declined, unless a later attempt may have executed it. */
+static void finish_failed(struct region *r, struct region_forwarded_request *f)
+{
+    struct feed_frame frame;
+    if (!f->channel && f->declined.len &&
+        feed_decode_frame(arena_copy(&r->n->turn, buf_all(&f->declined)), &frame) == ERR_OK)
+        finish_with_answer(r, f, &frame.answer);
+    else
+        finish(r, f, f->failed, NULL);
 }
 
 static bool is_in_groups(const struct region_table *t, struct span name, uint32_t groups)
@@ -95,7 +121,7 @@ struct remote *region_find_relay_to_target(const struct region *r, struct span t
     return best;
 }
 
-static void send_through(struct region *r, struct region_forwarded_request *f, struct remote *x,
+static void send_through(struct region *r, struct region_forwarded_request *f, struct channel *c,
                          bool relayed)
 {
     struct feed_relay relay = { f->from[0] ? span_text(f->from) : region_own_name(r),
@@ -106,31 +132,76 @@ static void send_through(struct region *r, struct region_forwarded_request *f, s
     if (relayed)
         feed_encode_frame(&(struct feed_frame){ FEED_RELAY, .relay = relay }, &wrapped);
     struct span bytes = buf_all(relayed ? &wrapped : &f->frame);
-    f->channel = x->channel.id;
+    f->channel = c->id;
     r->n->metrics.region_requests_sent++;
     r->n->metrics.region_sent_bytes += bytes.len;
-    region_conn_send(x->channel.line, bytes);
-    mem_wipe(f->frame.data, f->frame.len); /* the request may contain a secret */
-    buf_shrink(&f->frame, 0);
+    region_conn_send(c->line, bytes);
     if (relayed)
         mem_wipe(wrapped.data, wrapped.len);
     buf_close(&wrapped);
 }
 
-static void try_to_send(struct region *r, struct region_forwarded_request *f)
+static const struct region_info *target_of(const struct region *r,
+                                           const struct region_forwarded_request *f)
+{
+    const struct region_table *t = region_active_table(r);
+    int at = t ? region_find_index_by_name(t, span_text(f->region)) : -1;
+    return at < 0 ? NULL : &t->regions[at];
+}
+
+/* Returns false if there is no member left to try or to wait for. */
+static bool try_another_member(struct region *r, struct region_forwarded_request *f)
+{
+    const struct region_info *target = target_of(r, f);
+    bool connecting;
+    if (!target || target->n_urls < 2 || region_partition_drill_is_active(r))
+        return false;
+    struct channel *c = fallback_choose(r, target, &f->tried, f->deadline_ms, &connecting);
+    if (c)
+        send_through(r, f, c, f->from[0] != 0);
+    return c || connecting;
+}
+
+static bool is_current(const struct remote *x)
+{
+    return x && x->channel.current;
+}
+
+static void mark_tried(const struct region *r, struct region_forwarded_request *f, const char *url)
+{
+    const struct region_info *target = target_of(r, f);
+    for (size_t i = 0; target && i < target->n_urls; i++)
+        f->tried |= (uint32_t)span_is(target->urls[i], url) << i;
+}
+
+static void try_first_attempt(struct region *r, struct region_forwarded_request *f)
 {
     struct span name = span_text(f->region);
     bool to_leader = span_equal(name, region_own_name(r));
     bool silent = region_ms_since_heartbeat(r->n, name) > REGION_AWAY_MS;
+    bool late = region_now_ms(r) - f->begun_ms > CONNECT_MS;
     struct remote *x = to_leader ? r->leader : remote_region_find(r, name), *via = NULL;
-    if (!to_leader && !f->from[0] && (silent || !x || !x->channel.current))
+    if (!to_leader && !f->from[0] && (silent || !is_current(x)))
         via = region_find_relay_to_target(r, name, f->groups);
     x = via ? via : x;
-    if ((silent && !via) || region_now_ms(r) - f->begun_ms > CONNECT_MS)
+    bool current = is_current(x);
+    if ((silent && !via) || late) {
         f->failed = ERR_REGION_UNREACHABLE;
-    else if (x && x->channel.current &&
-             region_conn_queued_bytes(x->channel.line) < PEER_QUEUE_BYTES_MAX)
-        send_through(r, f, x, via || f->from[0]);
+    } else if (current && region_conn_queued_bytes(x->channel.line) < PEER_QUEUE_BYTES_MAX) {
+        if (!via && !to_leader)
+            mark_tried(r, f, x->url);
+        send_through(r, f, &x->channel, via || f->from[0]);
+    } else if (x && x->channel.line && !current && !to_leader) {
+        (void)try_another_member(r, f);
+    }
+}
+
+static void try_to_send(struct region *r, struct region_forwarded_request *f)
+{
+    if (!f->declined.len)
+        try_first_attempt(r, f);
+    else if (region_now_ms(r) - f->begun_ms > CONNECT_MS || !try_another_member(r, f))
+        f->failed = ERR_REGION_UNREACHABLE;
 }
 
 static bool fits_in_frame(const struct feed_request *q)
@@ -155,6 +226,7 @@ static struct region_forwarded_request *begin(struct region *r, struct span regi
     f->deadline_ms = region_now_ms(r) + timeout_ms;
     snprintf(f->region, sizeof(f->region), "%.*s", SPAN_ARG(region));
     buf_open(&f->frame, &r->n->alloc);
+    buf_open(&f->declined, &r->n->alloc);
     VEC_PUSH(&r->forwardings, &r->n->alloc, f);
     if (!fits_in_frame(q) || r->forwardings.n > FORWARDINGS_MAX) {
         f->failed = fits_in_frame(q) ? ERR_TOO_MANY_REQUESTS : ERR_REQUEST_TOO_LARGE;
@@ -206,7 +278,7 @@ void forwarded_requests_tick(struct region *r)
         if (!f->failed && !f->channel && f->region[0])
             try_to_send(r, f);
         if (f->failed)
-            finish(r, f, f->failed, NULL);
+            finish_failed(r, f);
         else if (!f->channel && !f->region[0])
             run_here(r, f);
         at = index_of(r, id + 1);
@@ -227,16 +299,31 @@ void forwarded_requests_close(struct region *r)
     VEC_CLOSE(&r->forwardings, &r->n->alloc);
 }
 
+static bool is_declined(const struct feed_answer *a)
+{
+    struct span headers = a->headers, name;
+    return a->status == STATUS_NOT_EXECUTED ||
+           (span_sized(&headers, FEED_PATH_MAX, &name) && span_is(name, DECLINED_HEADER));
+}
+
 void region_on_forwarded_response(struct region *r, uint64_t channel, const struct feed_answer *a)
 {
     size_t at = index_of(r, a->id);
     struct region_forwarded_request *f = at < r->forwardings.n ? r->forwardings.items[at] : NULL;
     if (!f || f->id != a->id || f->channel != channel)
         return;
-    if (a->status > STATUS_UNKNOWN)
-        finish(r, f, ERR_OK, a);
-    else
-        finish(r, f, a->status == STATUS_UNKNOWN ? ERR_TIMEOUT : ERR_REGION_UNREACHABLE, NULL);
+    /* `tried` is empty if the request stayed in this region, or if a relay chose the member. */
+    if (!f->tried || !is_declined(a) || region_now_ms(r) >= f->deadline_ms) {
+        finish_with_answer(r, f, a);
+        return;
+    }
+    if (!f->declined.len)
+        feed_encode_frame(&(struct feed_frame){ FEED_ANSWER, .answer = *a }, &f->declined);
+    f->channel = 0;
+    f->begun_ms = region_now_ms(r);
+    try_to_send(r, f);
+    if (f->failed)
+        finish_failed(r, f);
 }
 
 /* ---- the receiving side ---- */

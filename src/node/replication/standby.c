@@ -195,6 +195,15 @@ struct span standby_find_region_that_blocks_takeover(struct region *r)
     return SPAN_NONE;
 }
 
+bool standby_awaits_region(struct region *r, struct span name)
+{
+    for (size_t i = 0; i < r->channels.n; i++)
+        if (r->channels.items[i]->up && r->channels.items[i]->hears_us_ms)
+            return span_is(name, r->channels.items[i]->name);
+    return region_find_index_by_name(region_active_table(r), name) >= 0 &&
+           !span_equal(name, region_own_name(r)) && !has_no_objection(r, name);
+}
+
 /* Makes this standby cluster the active cluster of its region. It proposes one command that records
  * this cluster's id and, if a peer has a newer region table, adopts that table. Applying the
  * command gives the region a new id for its replication records, which ends the standby on every

@@ -136,13 +136,13 @@ static void takeover_wait(struct region *r, struct region_admin_task_run *t)
 static task_step begin_task;
 
 /* Starts an operator task on a cluster that is on standby (standby.c). Most tasks must wait until
- * the standby has ended. Two tasks end it at once: a forced rejoin, and the forced removal of the
+ * the standby has ended. Two tasks end it at once: a forced rejoin, and the forced removal of an
  * unreachable region that keeps this cluster from taking over. */
 static void begin_on_standby(struct region *r, struct region_admin_task_run *t)
 {
     bool rejoins = t->task.kind == REGION_TASK_REJOIN && t->task.force;
     bool removes = t->task.change.kind == REGION_CHANGE_REMOVE && t->task.change.force &&
-                   span_equal(t->task.change.name, standby_find_region_that_blocks_takeover(r)) &&
+                   standby_awaits_region(r, t->task.change.name) &&
                    !remote_region_is_alive(r, remote_region_find(r, t->task.change.name));
     if (!rejoins && standby_get_replication_error_code(r) == FEED_DUPLICATE) {
         region_admin_task_finish(t, ERR_REGION_STANDBY);

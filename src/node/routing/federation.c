@@ -126,6 +126,7 @@ static bool open(struct node *n)
 static void tick(struct node *n)
 {
     routing_update_caught_up_flag(n);
+    forward_decline_if_cut_off(n);
     flag_overrides_tick(n);
 }
 

@@ -3,15 +3,13 @@
  * state. */
 #include "base/format.h"
 #include "base/number.h"
+#include "core/secret/secret.h"
 #include "node/consul/consul.h"
 #include "node/routing/routing_int.h"
+#include "node/secrets/secrets.h"
 #include "api/http/request_id.h"
 
 enum { HEADERS_MAX = 256 }; /* per request */
-
-/* Marks another region's request that a sealed member has passed to its leader. The leader must
- * handle it like one that came directly from that region. */
-#define SEALED_HEADER "x-confman-sealed-member"
 
 static void put_header(struct buf *out, struct span name, struct span value)
 {
@@ -36,8 +34,7 @@ static bool is_stripped_header(struct span name)
 {
     static const char *const names[] = {
         "authorization",  "proxy-authorization", "cookie",       "token",     "x-vault-token",
-        "x-consul-token", "confirm_deletions",   SESSION_HEADER, HOPS_HEADER, AUTH_HEADER,
-        SEALED_HEADER
+        "x-consul-token", "confirm_deletions",   SESSION_HEADER, HOPS_HEADER, AUTH_HEADER
     };
     for (size_t i = 0; i < sizeof(names) / sizeof(*names); i++)
         if (span_is(name, names[i]))
@@ -56,6 +53,8 @@ static void copy_response(struct routing_call_state *x, const struct feed_answer
         struct session fresh = { 0 };
         if (span_is(h.name, REGION_HEADER))
             x->answerer = h.value;
+        else if (span_is(h.name, DECLINED_HEADER))
+            x->declined = true;
         else if (span_is(h.name, SESSION_HEADER) &&
                  session_parse_tokens(h.value, arena, &fresh) == ERR_OK)
             x->session = fresh;
@@ -123,9 +122,6 @@ void forward_request_to_region(struct routing_call_state *x, const struct http_r
     put_number(&headers, AUTH_HEADER, auth_enabled(n->machine.auth));
     put_number(&headers, "confirm_deletions", x->confirm_deletions);
     put_header(&headers, SPAN(SESSION_HEADER), session_encode_tokens(&x->session, &x->call->arena));
-    if (x->call->rest && x->call->rest->secret &&
-        span_equal(x->target, regions_local_name(n->machine.regions)))
-        put_number(&headers, SEALED_HEADER, 1);
     /* The receiver reads the first header of this name, so both regions log the same ID. */
     put_header(&headers, SPAN(REQUEST_ID_HEADER), call_request_id(x->call));
     /* Forward the idempotency key of a GLOBAL_QUORUM request. If the outcome is unknown, the
@@ -142,6 +138,7 @@ void forward_request_to_region(struct routing_call_state *x, const struct http_r
                                     .query = r->query,
                                     .headers = buf_all(&headers),
                                     .body = r->body };
+    x->declined = false;
     x->forwarding =
         region_forward_request(n, x->target, x->groups, &request, timeout_ms, on_answer, x);
     n->state.federation->n_forwarded++;
@@ -343,6 +340,39 @@ static struct feed_answer size_refusal(const struct call *call, int status)
     };
 }
 
+/* True if the call has changed nothing so far, so that another member may run it. */
+static bool is_repeatable(const struct call *call)
+{
+    const struct routing_call_state *x = call->regional;
+    /* Operator tasks make their own proposals, which the call does not record. */
+    bool is_task = call->rest && call->rest->regions && !x->restoring && !x->reads;
+    return !call->proposed && !x->proposed && !is_task &&
+           (!x->forwarding || x->declined || x->reads);
+}
+
+static bool is_sealed(struct node *n)
+{
+    return !seal_is_unsealed(n) && (kv_get(n->machine.kv, SPAN(SECRET_SEAL), 0) ||
+                                    kv_get(n->machine.kv, SPAN(SECRET_SEAL_CONFIG), 0));
+}
+
+static bool is_cut_off(struct node *n)
+{
+    return replica_staleness_ms(n) > REGION_AWAY_MS;
+}
+
+/* True if the call failed with `status` for a reason that may be limited to this member. */
+static bool should_decline(const struct call *call, int status)
+{
+    struct node *n = call->node;
+    bool unavailable = (status >= 500 && status <= 599) ||
+                       status == RELAY_GRPC_OK + err_grpc(ERR_NO_LEADER) ||
+                       status == RELAY_GRPC_OK + err_grpc(ERR_SEALED);
+    return unavailable && is_repeatable(call) &&
+           (n->state.stopping || !cluster_can_serve_reads(n) || !replica_leader_id(n) ||
+            is_cut_off(n) || is_sealed(n));
+}
+
 static void send_response(struct relay *relay, const struct http_answer *a)
 {
     struct incoming *in = (struct incoming *)relay;
@@ -350,6 +380,8 @@ static void send_response(struct relay *relay, const struct http_answer *a)
     struct http_header state[REGIONAL_HEADERS_MAX];
     struct buf headers;
     buf_open(&headers, &n->alloc);
+    if (should_decline(in->call, a->status))
+        put_number(&headers, DECLINED_HEADER, 1);
     for (size_t i = 0; i < a->header_count; i++)
         put_header(&headers, a->headers[i].name, a->headers[i].value);
     for (size_t i = session_build_headers(in->call, state); i-- > 0;)
@@ -395,6 +427,8 @@ static enum err admit(struct routing_call_state *x)
     if (n->state.stopping || !cluster_can_serve_reads(n) ||
         !regions_current_table(n->machine.regions))
         return ERR_UNHEALTHY;
+    if (!x->from_here && is_cut_off(n))
+        return ERR_NO_LEADER;
     if (n->state.federation->n_incoming > CALLS_MAX)
         return ERR_TOO_MANY_REQUESTS;
     if (!http_header_find(r, HOPS_HEADER, &value) || !number_read(value, &x->hops))
@@ -438,8 +472,7 @@ void forward_handle_incoming_request(struct node *n, struct region_caller caller
         call->http.method = SPAN("POST");
         call->http.body = SPAN_NONE;
     }
-    x->from_here = span_equal(from, regions_local_name(n->machine.regions)) &&
-                   !http_header_find(&call->http, SEALED_HEADER, &(struct span){ 0 });
+    x->from_here = span_equal(from, regions_local_name(n->machine.regions));
     x->has_id = r->key.len == sizeof(x->id);
     if (x->has_id)
         memcpy(x->id, r->key.data, sizeof(x->id));
@@ -451,6 +484,19 @@ void forward_handle_incoming_request(struct node *n, struct region_caller caller
     else
         call_run_forwarded_request(call, e);
     node_request_loop_iteration(n);
+}
+
+void forward_decline_if_cut_off(struct node *n)
+{
+    struct federation *f = n->state.federation;
+    for (struct incoming *in = f->incoming && is_cut_off(n) ? f->incoming : NULL; in;) {
+        size_t before = f->n_incoming;
+        struct incoming *next = in->next;
+        if (!in->call->regional->from_here && is_repeatable(in->call))
+            call_end(in->call, ERR_NO_LEADER);
+        /* Start over if ending this call has ended another one too. */
+        in = f->n_incoming + 1 < before ? f->incoming : next;
+    }
 }
 
 void forward_abort_all_incoming(struct node *n)

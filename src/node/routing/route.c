@@ -4,7 +4,6 @@
 #include "core/secret/keyring.h"
 #include "node/config/config.h"
 #include "node/routing/routing_int.h"
-#include "node/secrets/secrets.h"
 
 static struct region_key_placement place_of(const struct routing_call_state *x)
 {
@@ -134,18 +133,6 @@ static void forward_home(struct routing_call_state *x, struct span home, int64_t
         call_end(x->call, e);
 }
 
-/* True if another region's request for a secret has reached a sealed follower. The client cannot
- * choose another member of this region, so the request goes to the leader. */
-static bool reached_sealed_follower(const struct routing_call_state *x)
-{
-    enum { LEVEL_MIN = 23 }; /* an older leader would skip the global quorum */
-    const struct call *call = x->call;
-    struct node *n = call->node;
-    return call->from->relayed && !x->from_here && call->rest && call->rest->secret &&
-           n->machine.level >= LEVEL_MIN && replica_leader_id(n) && !replica_is_leader(n) &&
-           !seal_is_unsealed(n);
-}
-
 static void route(struct routing_call_state *x)
 {
     struct call *call = x->call;
@@ -164,9 +151,6 @@ static void route(struct routing_call_state *x)
         on_fenced(x);
     else if (!x->go_on || forwards)
         forward_home(x, place.home, is_long ? FORWARD_LONG_MS : FORWARD_MS);
-    else if (reached_sealed_follower(x))
-        forward_call_to_region(x, regions_local_name(call->node->machine.regions), FORWARD_MS,
-                               forward_send_response);
     else
         routing_wait_until(x, session_is_caught_up, SESSION_WAIT_MS, run_here);
 }

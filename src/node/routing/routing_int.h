@@ -113,6 +113,7 @@ struct routing_call_state {
     struct span answerer; /* the region that responded */
     enum err err;         /* the error, if there is no response */
     struct http_answer *answer;
+    bool declined; /* the response had DECLINED_HEADER */
     void (*consul_done)(struct call *call, enum err e, const struct http_answer *a);
     /* A write that has waited for this region to obtain its lease as home region. */
     struct request *held_write;
@@ -218,6 +219,8 @@ void forward_send_response(
 void forward_handle_incoming_request(struct node *n, struct region_caller caller, struct span from,
                                      const struct feed_request *r);
 void forward_abort_all_incoming(struct node *n);
+/* If this member has lost its cluster, declines the waiting requests of other regions. */
+void forward_decline_if_cut_off(struct node *n);
 
 /* ---- quorum.c ---- */
 

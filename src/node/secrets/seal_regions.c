@@ -83,6 +83,39 @@ void seal_replicate_existing_config(struct node *n)
     (void)!replica_propose_txn(n, &t); /* Ignore errors: the next tick tries again. */
 }
 
+/* True if `own` may hold the only encrypted copy of a seal key. */
+static bool is_irreplaceable(struct node *n, const struct kv_version *own)
+{
+    struct secret_seal config;
+    if (secret_seal_read(kv_value(own), &config) != ERR_OK)
+        return true;
+    const struct kv_version *copy = secrets_store_get(n, shared_config_key(n, config.id));
+    return !copy || !span_equal(kv_value(copy), kv_value(own));
+}
+
+void seal_update_local_config(struct node *n)
+{
+    if (!key_archive_is_enabled(n) || !replica_is_leader(n))
+        return;
+    const uint8_t *id = current_seal_id(n);
+    const struct kv_version *own = secrets_store_get(n, SPAN(SECRET_SEAL_CONFIG));
+    const struct kv_version *shared = id ? secrets_store_get(n, shared_config_key(n, id)) : NULL;
+    if (!own || !shared || describes(own, id) || is_irreplaceable(n, own))
+        return;
+    struct txn t = { .arena = &n->turn };
+    struct buf b;
+    txn_require_unchanged(&t, n->machine.kv, SPAN(SECRET_SEAL));
+    txn_require_unchanged(&t, n->machine.kv, SPAN(SECRET_SEAL_CONFIG));
+    if (kv_value(shared).len) {
+        buf_open(&b, &n->alloc);
+        buf_span(&b, kv_value(shared));
+        txn_put(&t, SPAN(SECRET_SEAL_CONFIG), &b);
+    } else {
+        txn_delete(&t, SPAN(SECRET_SEAL_CONFIG), SPAN_NONE);
+    }
+    (void)!replica_propose_txn(n, &t); /* Ignore errors: the next tick tries again. */
+}
+
 /* ---- when the seal may change ---- */
 
 static bool all_regions_have(const struct node *n, struct span key)

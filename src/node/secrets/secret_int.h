@@ -119,6 +119,9 @@ void seal_put_config(struct node *n, struct txn *t, const struct secret_seal *co
 void seal_replicate_config(struct node *n, struct txn *t, const uint8_t *id, struct span config);
 /* Shares the configuration of a seal that is older than the regions or their upgrade. */
 void seal_replicate_existing_config(struct node *n);
+/* Copies the current seal's configuration over an outdated local one. A region that is removed
+ * drops the shared keys, and then has only the local configuration. */
+void seal_update_local_config(struct node *n);
 /* True if the seal is a key file, and the root keys are still encrypted with the previous one. */
 bool seal_has_new_key_file(struct node *n);
 /* True if all regions have the earlier changes that this change of the seal relies on. */

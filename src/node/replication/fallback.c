@@ -1,0 +1,125 @@
+/* Fallback connections to the other members of a remote region. They are opened on demand, and
+ * carry only the forwarded requests that the member on the main connection cannot serve. The main
+ * connection stays open, so replication and other requests are not interrupted. */
+#include "node/replication/replication_int.h"
+
+enum { IDLE_MS = 60000 }; /* an unused connection is closed after this time */
+
+struct fallback {
+    struct channel channel; /* must be first; it is not in region.channels */
+    char url[REGION_URL_MAX + 1];
+    bool connecting; /* the first attempt to connect has no result yet */
+    int64_t needed_ms, sent_ms;
+};
+
+static struct fallback *find_or_open(struct region *r, struct span region, struct span url)
+{
+    for (size_t i = 0; i < r->fallbacks.n; i++) {
+        struct fallback *b = r->fallbacks.items[i];
+        if (span_is(region, b->channel.name) && span_is(url, b->url))
+            return b;
+    }
+    struct fallback *b = mem_zero(&r->n->alloc, sizeof(*b));
+    snprintf(b->channel.name, sizeof(b->channel.name), "%.*s", SPAN_ARG(region));
+    snprintf(b->url, sizeof(b->url), "%.*s", SPAN_ARG(url));
+    b->channel.is_fallback = true;
+    b->channel.line = region_conn_open(r->n, b->url, &b->channel);
+    b->connecting = b->channel.line != NULL;
+    VEC_PUSH(&r->fallbacks, &r->n->alloc, b);
+    return b;
+}
+
+struct channel *fallback_choose(struct region *r, const struct region_info *region, uint32_t *tried,
+                                int64_t deadline_ms, bool *connecting)
+{
+    *connecting = false;
+    for (size_t i = 0; i < region->n_urls; i++) {
+        if (*tried >> i & 1)
+            continue;
+        struct fallback *b = find_or_open(r, region->name, region->urls[i]);
+        b->needed_ms = deadline_ms > b->needed_ms ? deadline_ms : b->needed_ms;
+        *connecting |= b->connecting;
+        /* The writer id shows that the member belongs to the region's active cluster. */
+        if (b->channel.current && b->channel.origin == region->origin &&
+            region_conn_queued_bytes(b->channel.line) < PEER_QUEUE_BYTES_MAX) {
+            *tried |= UINT32_C(1) << i;
+            return &b->channel;
+        }
+    }
+    return NULL;
+}
+
+/* The peer needs our writer id to accept requests. The age makes it ignore the other fields. */
+static void send_heartbeat(struct region *r, struct fallback *b)
+{
+    struct feed_heartbeat h = { .age_ms = REGION_NEVER_MS,
+                                .origin = standby_mode_is_on(r)
+                                              ? 0
+                                              : regions_local_writer_id(r->n->machine.regions) };
+    b->sent_ms = region_now_ms(r);
+    region_channel_send_frame(r, &b->channel,
+                              &(struct feed_frame){ FEED_HEARTBEAT, .heartbeat = h });
+}
+
+void fallback_on_frame(struct region *r, struct channel *c, const struct feed_frame *f)
+{
+    struct fallback *b = (struct fallback *)c;
+    c->heard_ms = region_now_ms(r);
+    if (!c->up && (f->type != FEED_WELCOME || f->welcome.version < FEED_VERSION_MIN ||
+                   f->welcome.version > c->offered)) {
+        region_conn_disconnect(c->line, "it refused the connection");
+    } else if (!c->up) {
+        region_conn_finish_handshake(c->line);
+        c->up = true;
+        c->id = ++r->last_id;
+        c->version = f->welcome.version;
+        send_heartbeat(r, b);
+    } else if (f->type == FEED_HEARTBEAT) {
+        b->connecting = false;
+        c->origin = f->heartbeat.origin;
+        c->current = f->heartbeat.age_ms <= REGION_AWAY_MS && !f->heartbeat.drills;
+    } else if (f->type == FEED_ANSWER) {
+        region_on_forwarded_response(r, c->id, &f->answer);
+    }
+}
+
+void fallback_on_disconnect(struct region *r, struct channel *c)
+{
+    c->up = c->current = ((struct fallback *)c)->connecting = false;
+    forwarded_requests_on_disconnect(r, c);
+}
+
+static void close_at(struct region *r, size_t at)
+{
+    struct fallback *b = r->fallbacks.items[at];
+    r->fallbacks.items[at] = r->fallbacks.items[--r->fallbacks.n];
+    fallback_on_disconnect(r, &b->channel);
+    if (b->channel.line)
+        region_conn_close(b->channel.line);
+    mem_free(&r->n->alloc, b, sizeof(*b));
+}
+
+void fallbacks_tick(struct region *r)
+{
+    int64_t now = region_now_ms(r);
+    for (size_t i = r->fallbacks.n; i-- > 0;) {
+        struct fallback *b = r->fallbacks.items[i];
+        struct channel *c = &b->channel;
+        if (now - b->needed_ms > IDLE_MS || (c->up && c->federation != region_federation_id(r))) {
+            close_at(r, i);
+        } else if (c->up && now - c->heard_ms > REGION_AWAY_MS &&
+                   !region_conn_is_mid_frame(c->line)) {
+            region_conn_disconnect(c->line, "the member is silent");
+        } else if (c->up && now - b->sent_ms >= HEARTBEAT_MS) {
+            region_channel_check_protocol(r, c);
+            send_heartbeat(r, b);
+        }
+    }
+}
+
+void fallbacks_close(struct region *r)
+{
+    while (r->fallbacks.n)
+        close_at(r, 0);
+    VEC_CLOSE(&r->fallbacks, &r->n->alloc);
+}
