@@ -17,6 +17,7 @@ import {
 } from "./parts.js";
 
 const PAGE = 100,
+  KEYS_SHOWN = 3, // of one line, until it is expanded
   PAUSE_MS = 250;
 
 const textOf = (x) => (typeof x === "string" ? x : `base64 ${x.base64}`);
@@ -30,14 +31,30 @@ const pathOf = (line) =>
 
 // What it was about: the keys that it wrote, or what it names.
 function about(line) {
-  const put = (line.put || []).filter((k) => !textOf(k).startsWith("confman/log/"));
-  const more = (line.put_more || 0) + (line.deleted_more || 0);
+  const put = (line.put || line.asked || []).filter((k) => !textOf(k).startsWith("confman/log/"));
+  const keys = [
+    ...put.map((k) => h("span", { class: "chip" }, short(k))),
+    ...(line.deleted || []).map((k) => h("span", { class: "chip bad" }, `deleted ${short(k)}`)),
+  ];
+  const folded = keys.splice(KEYS_SHOWN),
+    omitted = (line.put_more || 0) + (line.deleted_more || 0),
+    deleted = (line.deleted?.length || 0) + (line.deleted_more || 0);
   return [
-    put.map((k) => h("span", { class: "chip" }, short(k))),
-    (line.deleted || []).map((k) => h("span", { class: "chip bad" }, `deleted ${short(k)}`)),
-    more ? h("span", { class: "hint" }, `and ${count(more)} more`) : null,
+    keys,
+    folded.length + omitted > 0 &&
+      h(
+        "details",
+        {},
+        h(
+          "summary",
+          {},
+          `and ${count(folded.length + omitted)} more`,
+          deleted > 0 && ` (${count(deleted)} deleted in all)`,
+        ),
+        h("div", { class: "chips" }, folded, omitted > 0 && hint(`${count(omitted)} not logged`)),
+      ),
     line.path === undefined ? null : h("span", { class: "chip" }, pathOf(line)),
-    ["about_user", "about_role", "key", "prefix"].map((n) =>
+    ["about_user", "about_role", "about_member", "key", "prefix"].map((n) =>
       line[n] === undefined || put.some((k) => textOf(k) === textOf(line[n]))
         ? null
         : h("span", { class: "chip" }, short(line[n])),
@@ -50,7 +67,7 @@ const row = (line) => [
   h("time", { class: "hint" }, clock(line.time, true)),
   h("b", { title: line.from }, textOf(line.user) || "anonymous"),
   h("span", {}, line.request.replace(/_/g, " "), hint(` ${line.door}`)),
-  h("span", { class: "chips" }, about(line)),
+  h("div", { class: "chips" }, about(line)),
   line.result === "ok" ? hint("ok") : chip(line.result, "bad unbroken"),
   line.revision,
 ];
@@ -117,7 +134,7 @@ export function audit(view) {
           button("Older lines", () => read(page.next_until), { "data-until": page.next_until }),
       );
     } catch (e) {
-      update(body, card("", failure(e, "the audit log", read)));
+      if (mine === asked) update(body, card("", failure(e, "the audit log", read)));
     }
   }
   const soon = debounced(PAUSE_MS, read);

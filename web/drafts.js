@@ -158,7 +158,7 @@ async function publishedItems(d) {
         () => null,
       );
       const [to, from] = page?.items.map((v) => (v.deleted ? null : v)) || [];
-      if (!from && to?.version > 1) return null; // the previous version is compacted
+      if (from === undefined && to?.version > 1) return null; // the previous version is compacted
       return (
         page?.items[0]?.revision === d.published_revision && { kind, key, environment, from, to }
       );

@@ -6,7 +6,18 @@ import { currentEnvironment, environmentSwitch, environments, readable } from ".
 import { aboutOf } from "./flag_about.js";
 import { validate } from "./flag_conditions.js";
 import { FlagForm } from "./flag_form.js";
-import { blockerIn, defaultOf, describeChange, isFlag, isOn, switched } from "./flag_model.js";
+import {
+  IGNORED_SPLIT,
+  blockerIn,
+  defaultOf,
+  describeChange,
+  isFlag,
+  isIgnored,
+  isOn,
+  planOf,
+  switched,
+  withTheirSwitch,
+} from "./flag_model.js";
 import { missingSegments } from "./flag_segments.js";
 import { trial } from "./flag_trial.js";
 import { switchFlag } from "./flags.js";
@@ -78,6 +89,11 @@ export async function flag(view) {
    * @type {any}
    */
   let base;
+  /**
+   * The newest published definition whose switch the edit has followed.
+   * @type {any}
+   */
+  let followed;
   let text = "",
     drawn = false,
     rollout = 0; // the ID of the rollout that serves another definition to some users
@@ -90,17 +106,34 @@ export async function flag(view) {
   /** @param {string} next */
   function edited(next) {
     text = next;
-    keepUnsaved(id, !(base && same(definition(), base.value)) && { text, base });
+    keepUnsaved(id, !(base && same(definition(), base.value)) && { text, base, followed });
     drawHead();
+  }
+  // An edit must not undo a switch that somebody else has turned meanwhile.
+  function followSwitch() {
+    const mine = definition();
+    if (!unsaved(id) || !mine || !now() || same(followed, now().value)) return;
+    const next = withTheirSwitch(mine, followed, now().value);
+    followed = now().value;
+    edited(next === mine ? text : pretty(next));
+    if (next !== mine) draw();
   }
   function discard() {
     keepUnsaved(id, null);
     draw();
   }
   async function submit() {
-    if (!validate(body) || !unsaved(id) || !definition()) return;
+    if (!validate(body)) return;
+    followSwitch();
+    if (!unsaved(id) || !definition()) return;
     const words = now() ? describeChange(now().value, definition()).join(", ") : "";
-    if (await review({ items: [item(definition())], summary: words && sentence(words) })) discard();
+    const items = [{ ...item(definition()), rebased: withTheirSwitch }];
+    // The server compares only the environment's own version.
+    const check = () => {
+      if (!items[0].from && !same(items[0].inherited?.value, item(null).inherited?.value))
+        throw new Error("The inherited flag has changed. Cancel, and review again.");
+    };
+    if (await review({ items, check, summary: words && sentence(words) })) discard();
   }
   // With an unsaved edit, toggling the switch changes the edit instead of publishing.
   function turn() {
@@ -195,6 +228,9 @@ export async function flag(view) {
             (isFlag(d) && !isOn(d) ? ". To keep the flag off, roll that back." : "."),
           link("See the rollout", `#/rollouts?id=${rollout}`),
         ),
+      isFlag(d) &&
+        [planOf(d).rest, ...planOf(d).steps.map((x) => x.then)].some((x) => isIgnored(d, x)) &&
+        banner("warn", `Users in a split get ${IGNORED_SPLIT}. Enter its percentages again.`),
       blocker &&
         banner(
           "warn",
@@ -298,6 +334,7 @@ export async function flag(view) {
   function draw() {
     const kept = unsaved(id);
     base = kept ? kept.base : now();
+    followed = kept?.followed ?? base?.value;
     text = kept ? kept.text : base ? pretty(base.value) : "";
     drawn = true;
     const tab = view.get("tab") || (text && !isFormable(definition()) ? "json" : "");
@@ -323,6 +360,7 @@ export async function flag(view) {
     if (store.follow(names).some((x) => x.loading)) return;
     if (!drawn || (stale() && !unsaved(id))) draw();
     else drawHead();
+    followSwitch();
   }
   document.title = `${name} · confman`;
   view.root.append(

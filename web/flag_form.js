@@ -9,6 +9,7 @@ import {
   percentOf,
   planOf,
   resplit,
+  shareOf,
   splitOf,
   toneOf,
   variantsOf,
@@ -83,8 +84,9 @@ export class FlagForm {
    * @param {string} [old]
    */
   async editVariant(old) {
-    const all = variantsOf(this.d),
-      texts = typeof Object.values(all)[0] === "string";
+    const all = variantsOf(this.d);
+    // An input drops line breaks, so text that has any is edited as JSON.
+    const texts = Object.values(all).every((x) => typeof x === "string" && !/[\r\n]/.test(x));
     const name = input(old, { readonly: Boolean(old) }),
       value = input(!old ? "" : texts ? all[old] : JSON.stringify(all[old]), { class: "mono" });
     const nameField = field("Name", name),
@@ -115,7 +117,6 @@ export class FlagForm {
         setValue(texts ? value.value : parse(value.value));
       },
     });
-    if (!same(all, variantsOf(this.d))) this.planned();
     this.draw();
   }
   variantSection() {
@@ -251,7 +252,7 @@ export class FlagForm {
     for (const name of names)
       if (!split.parts.some((x) => x[0] === name)) split.parts.push([name, 0]);
     const boxes = split.parts.map(([name, weight]) =>
-      percentInput(`Share of ${name}`, Math.round((weight / split.total) * 1e6) / 1e4),
+      percentInput(`Share of ${name}`, shareOf(split, weight)),
     );
     const oninput = () => {
       const percents = boxes.map((x) => Number(x.value)),

@@ -30,8 +30,10 @@ const numberOf = (x) => Number(JSON.stringify(x));
 const argumentsOf = (rule, name) =>
   rule && Array.isArray(rule[name]) && Object.keys(rule).length === 1 ? rule[name] : null;
 /** @type {(d: any) => boolean} */
+const hasRule = (d) => Boolean(d.targeting) && !same(d.targeting, {});
+/** @type {(d: any) => boolean} */
 const isBare = (d) =>
-  "enabled" in d && !d.variants && !d.targeting && !("percentage" in d) && !d.target_users;
+  "enabled" in d && !d.variants && !hasRule(d) && !("percentage" in d) && !d.target_users;
 /** @type {(d: any) => boolean} */
 const isShort = (d) => "percentage" in d || "target_users" in d || isBare(d);
 /** @type {(d: any) => Record<string, any>} */
@@ -41,6 +43,10 @@ export const defaultOf = (d) =>
   "defaultVariant" in d ? d.defaultVariant : isShort(d) && "off" in variantsOf(d) ? "off" : null;
 /** @type {(d: any) => boolean} */
 export const isOn = (d) => Boolean(d) && d.state !== "DISABLED" && !d.kill && d.enabled !== false;
+/** @type {(d: any) => "on" | "killed" | "disabled"} */
+const switchOf = (d) => (isOn(d) ? "on" : d.state === "DISABLED" ? "disabled" : "killed");
+/** @type {(d: any) => any} */
+const defaultValueOf = (d) => variantsOf(d)[defaultOf(d) ?? ""];
 /** @type {(d: any) => boolean} */
 export const isFlag = (d) => Boolean(d) && d.constructor === Object;
 /** @type {(d: any, variant: string) => string} */
@@ -59,15 +65,30 @@ export const toneOf = (d, variant) => {
  */
 export const switched = (d) => {
   const next = { ...d },
-    value = variantsOf(d)[defaultOf(d) ?? ""];
+    value = defaultValueOf(d);
   if (isOn(d))
-    return value === false || (value !== true && d.targeting)
+    return value === false || (value !== true && hasRule(d))
       ? { ...d, kill: true }
       : { ...d, state: "DISABLED" };
   delete next.kill;
   if (next.state) next.state = "ENABLED";
   if ("enabled" in next) next.enabled = true;
   return next;
+};
+
+/**
+ * Returns the edit of a flag that somebody else has changed from `before` to `now`. If they
+ * switched it on or off, the edit is switched too. Otherwise the same object is returned.
+ * @type {(edit: any, before: any, now: any) => any}
+ */
+export const withTheirSwitch = (edit, before, now) => {
+  if (![edit, before, now].every(isFlag)) return edit;
+  if ([edit, before].map(switchOf).includes(switchOf(now))) return edit;
+  if (isOn(now)) return switched(edit);
+  // A killed flag serves its default variant, and the edit's default could turn the feature on.
+  return switchOf(now) === "killed" && same(defaultValueOf(edit), defaultValueOf(now))
+    ? { ...edit, kill: true }
+    : { ...edit, state: "DISABLED" };
 };
 
 /** @type {(rule: any) => Split | null} */
@@ -82,26 +103,42 @@ export const splitOf = (rule) => {
   const total = parts.reduce((sum, x) => sum + x[1], 0);
   return total ? { by, parts, total } : null;
 };
-/** @type {(split: Split, variant: string) => number} */
-export const percentOf = ({ parts, total }, variant) =>
-  Math.round(
-    (parts.reduce((sum, [name, weight]) => sum + (name === variant ? weight : 0), 0) / total) * 1e6,
-  ) / 1e4;
+/** @type {(d: any) => string} */
+const hashOf = (d) => d.bucketing?.algorithm ?? d.bucketing ?? "flagd";
+export const IGNORED_SPLIT = "the default variant, because the split's weights are not integers";
+/**
+ * True for a split that evaluation ignores: flagd's hashes need integer weights.
+ * @type {(d: any, rule: any) => boolean}
+ */
+export const isIgnored = (d, rule) =>
+  /^flagd/.test(hashOf(d)) && Boolean(splitOf(rule)?.parts.some(([, weight]) => weight % 1));
+/** @type {(split: Split, weight: number) => number} */
+export const shareOf = ({ total }, weight) => Math.round((weight / total) * 1e6) / 1e4;
+/** @type {(split: Split, ...variants: string[]) => number} */
+export const percentOf = (split, ...variants) =>
+  shareOf(
+    split,
+    split.parts.reduce((sum, [name, weight]) => sum + (variants.includes(name) ? weight : 0), 0),
+  );
 
 /**
  * Returns the split with new percentages. The order and the total weight are kept, so that users
- * keep their variant. Only flagd's hashes need integer weights, and with those a larger total does
- * not reassign any user.
+ * keep their variant. flagd's hashes need integer weights, and with those a larger total does not
+ * reassign any user. Unleash's hashes take the total as their modulus, so it must stay exact.
  * @type {(d: any, split: Split, percents: number[]) => any}
  */
 export const resplit = (d, { by, parts, total }, percents) => {
   /** @type {(sum: number) => number[]} */
   const weights = (sum) => percents.map((x) => Math.round(x * sum * 1e4) / 1e6);
-  const flagd = /^flagd/.test(d.bucketing ? d.bucketing.algorithm || d.bucketing : "flagd");
-  const fitting = flagd
+  /** @type {(n: number) => number} */
+  const edge = (n) => Math.round((percents.slice(0, n).reduce((a, b) => a + b, 0) * total) / 100);
+  const hash = hashOf(d);
+  const fitting = /^flagd/.test(hash)
     ? [total, 100, WHOLE].map(weights).find((x) => x.every(Number.isInteger)) ||
       weights(1e6).map(Math.round)
-    : weights(total);
+    : /^unleash/.test(hash)
+      ? percents.map((_, i) => edge(i + 1) - edge(i))
+      : weights(total);
   return { fractional: [...by, ...parts.map(([name], i) => [name, fitting[i]])] };
 };
 
@@ -120,7 +157,7 @@ export const planOf = (d) => {
   if (isShort(d)) {
     const weight = Math.ceil(numberOf(d.percentage ?? 0) * 100);
     return {
-      steps: d.target_users ? [{ when: people(d.target_users), then: "on" }] : [],
+      steps: d.target_users?.length ? [{ when: people(d.target_users), then: "on" }] : [],
       rest: weight
         ? {
             fractional: [
@@ -132,7 +169,7 @@ export const planOf = (d) => {
     };
   }
   const steps = [];
-  let rest = d.targeting && !same(d.targeting, {}) ? d.targeting : null;
+  let rest = hasRule(d) ? d.targeting : null;
   for (let all; (all = argumentsOf(rest, "if"));) {
     if (all.length === 2 && all[0] === true) return { steps, rest: all[1] };
     for (let i = 0; i + 1 < all.length; i += 2) steps.push({ when: all[i], then: all[i + 1] });
@@ -158,10 +195,12 @@ export const withPlan = (d, { steps, rest }) => {
         split.parts.map((x) => x[0]),
         ["on", defaultOf(d)],
       ));
+  // Converting a percentage to buckets and back can round it up.
+  const kept = same(rest, planOf(d).rest) ? d.percentage : undefined;
   if (isShort(d) && share && (users || !steps.length))
     return {
       ...next,
-      percentage: split ? percentOf(split, "on") : 0,
+      percentage: kept ?? (split ? percentOf(split, "on") : 0),
       ...(users && { target_users: users }),
     };
   if (isShort(d)) Object.assign(next, { variants: variantsOf(d), defaultVariant: defaultOf(d) });
@@ -175,12 +214,13 @@ export const withPlan = (d, { steps, rest }) => {
 
 /**
  * Returns the definition with other variants. A bare flag is written out first, because "enabled"
- * implies no rule in a flag that has variants.
+ * implies no rule in a flag that has variants. A new variant "off" does not become the default.
  * @type {(d: any, variants: Record<string, any>) => any}
  */
 export const withVariants = (d, variants) => ({
   ...(isBare(d) ? withPlan(d, planOf(d)) : d),
   variants,
+  ...(isShort(d) && { defaultVariant: defaultOf(d) }),
 });
 
 /**
@@ -304,10 +344,12 @@ const describeRest = (d) => {
   const rest = planOf(d).rest ?? defaultOf(d),
     split = splitOf(rest),
     variants = variantsOf(d);
-  const on = Object.keys(variants).find((x) => variants[x] === true);
-  if (split) return on ? `${percentOf(split, on)}%` : plural(split.parts.length, "variant");
+  const on = Object.keys(variants).filter((x) => variants[x] === true);
+  if (isIgnored(d, rest)) return "Invalid split";
+  if (split && on.length) return `${percentOf(split, ...on)}%`;
+  if (split) return plural(new Set(split.parts.map(([name]) => name)).size, "variant");
   if (typeof rest !== "string") return rest === null ? "No value" : "Custom rule";
-  return !on ? rest : variants[rest] ? "Everyone" : "Nobody";
+  return !on.length ? rest : variants[rest] ? "Everyone" : "Nobody";
 };
 
 /**
@@ -316,23 +358,28 @@ const describeRest = (d) => {
  */
 export const audienceOf = (d) => {
   if (!isFlag(d)) return "Invalid";
-  if (!isOn(d)) {
-    // A killed flag serves its default variant, which can leave the feature on.
-    const staysOn = d.state !== "DISABLED" && variantsOf(d)[defaultOf(d) ?? ""] === true;
-    return staysOn ? `Everyone gets ${defaultOf(d)}` : "Off";
-  }
-  const { from, until } = d.schedule || {},
-    { steps } = planOf(d);
-  if (Date.parse(from) > Date.now()) return `From ${clock(from)}`;
-  if (Date.parse(until) < Date.now()) return "Ended";
+  if (d.state === "DISABLED") return "Off";
+  const { from, until } = d.schedule || {};
+  const inactive =
+    (!isOn(d) && "Off") ||
+    (Date.parse(from) > Date.now() && `From ${clock(from)}`) ||
+    (Date.parse(until) < Date.now() && "Ended");
+  // An inactive flag serves its default variant, which can leave the feature on.
+  if (inactive) return defaultValueOf(d) === true ? `Everyone gets ${defaultOf(d)}` : inactive;
+  const rest = describeRest(d);
+  /** @type {(step: Step) => boolean} */
+  const excludes = ({ then }) =>
+    (typeof then === "string" ? variantsOf(d)[then] : (then ?? defaultValueOf(d))) === false;
+  const steps = planOf(d).steps.filter((x) => !excludes(x)),
+    exceptions = planOf(d).steps.length - steps.length;
   const users = steps.flatMap((x) => peopleOf(x.when) || []).length;
   const rules = steps.filter((x) => !peopleOf(x.when)).length,
     needs = (d.prerequisites || []).length;
-  const rest = describeRest(d);
   return [
     !(steps.length && rest === "Nobody") && rest,
     users && plural(users, "person", "people"),
     rules && plural(rules, "rule"),
+    exceptions && (steps.length || rest !== "Nobody") && plural(exceptions, "exception"),
     needs && plural(needs, "prerequisite"),
   ]
     .filter(Boolean)
@@ -355,7 +402,8 @@ const fixedVariantOf = (d, find, depth) => {
   const results = new Set([
     ...steps.map((x) => x.then ?? defaultOf(d)),
     ...(split ? split.parts.filter((x) => x[1]).map((x) => x[0]) : [rest ?? defaultOf(d)]),
-    ...(d.prerequisites?.length ? [defaultOf(d)] : []),
+    // A split in a rule gives the default variant to callers without a user ID.
+    ...(d.prerequisites?.length || (split && !isShort(d)) ? [defaultOf(d)] : []),
   ]);
   const [only] = results;
   return results.size === 1 && (only === null || typeof only === "string") ? only : undefined;
@@ -397,7 +445,8 @@ export const describeChange = (a, b) => {
   const [x, y] = [a, b].map(planOf),
     added = y.steps.length - x.steps.length;
   const said = [
-    isOn(a) !== isOn(b) && (isOn(b) ? "switched on" : "switched off"),
+    switchOf(a) !== switchOf(b) &&
+      (isOn(b) ? "switched on" : isOn(a) ? "switched off" : `${switchOf(a)} → ${switchOf(b)}`),
     describeRest(a) !== describeRest(b)
       ? `${describeRest(a)} → ${describeRest(b)}`
       : !same(x.rest, y.rest) && "split changed",
@@ -422,6 +471,7 @@ export const flagInWords = (d) => {
     json = JSON.stringify;
   /** @type {(result: any) => string} */
   const gets = (result) => {
+    if (isIgnored(d, result)) return IGNORED_SPLIT;
     const split = splitOf(result);
     if (!split)
       return typeof result === "string"
@@ -430,7 +480,7 @@ export const flagInWords = (d) => {
           ? (defaultOf(d) ?? "no variant")
           : json(result);
     return [
-      ...split.parts.map(([name]) => `${percentOf(split, name)}% ${name}`),
+      ...split.parts.map(([name, weight]) => `${shareOf(split, weight)}% ${name}`),
       ...split.by.map((x) => `by ${json(x)}`),
     ].join(", ");
   };

@@ -21,6 +21,7 @@ import {
   blockerIn,
   defaultOf,
   isFlag,
+  isIgnored,
   isOn,
   planOf,
   splitOf,
@@ -69,7 +70,9 @@ export async function switchFlag(store, name, environment) {
   const value = switched(store.at(name, environment).value),
     state = isOn(value) ? "on" : "off";
   switching.add(what);
-  await publishOrReview(store.item(name, environment, { type: "json", value }), {
+  const item = store.item(name, environment, { type: "json", value });
+  item.rebased = (mine, _, now) => (isOn(mine) === isOn(now) ? now : switched(now));
+  await publishOrReview(item, {
     verb: `Switch ${state}`,
     what,
     said: `${name} is ${state} in ${environment}.`,
@@ -264,6 +267,7 @@ export async function flags(view) {
       isOn(d) && d.schedule
         ? icon("clock")
         : split &&
+          !isIgnored(d, planOf(d).rest) &&
           !words.includes(",") &&
           meter(
             split.parts

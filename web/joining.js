@@ -14,8 +14,8 @@ const date = (iso) =>
     : "–";
 
 async function createToken() {
-  const uses = input("1", { inputmode: "numeric", autofocus: true });
-  const hours = input("24", { inputmode: "numeric" });
+  const uses = input("1", { type: "number", autofocus: true });
+  const hours = input("24", { type: "number", step: "any" });
   const region = input("", { placeholder: "none: a member of this cluster" });
   const own = input("", { placeholder: "only if it has none yet" });
   const made = await dialog({
@@ -87,7 +87,7 @@ function tokens(list, changed) {
   const rows = list.tokens.map((/** @type {any} */ t) => [
     h("code", {}, t.id),
     `${t.used} of ${t.uses}${t.region ? `, region ${t.region}` : ""}`,
-    date(t.expires_at),
+    t.state === "valid" ? date(t.expires_at) : t.state,
     rowButton("Revoke", () => revoke(t.id), `Revoke ${t.id}`),
   ]);
   return group(

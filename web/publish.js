@@ -36,11 +36,13 @@ const SHOWN_MAX = 200;
  * @property {any} [to] {value, type}; none deletes it
  * @property {string} [change] added, changed or removed; a large plan may have it without values
  * @property {any} [inherited] what counts while the environment has none of its own
+ * @property {(value: any, before: any, now: any) => any} [rebased] returns the value to write if
+ *   somebody has changed the stored value from `before` to `now`
  */
 
 /**
  * Other ways to publish than at once.
- * @type {{label: string, submit: (changes: any[], reason: string) => Promise<any>}[]}
+ * @type {{label: string, submit: (changes: any[], reason: string, consent: any) => Promise<any>}[]}
  */
 export const WAYS = [];
 
@@ -186,8 +188,11 @@ async function rebase(items) {
       urlOf(item.kind, item.key, item.environment, { own: true, stable: true }),
     );
     if (now?.version === item.from?.version) continue;
+    const before = item.from ?? item.inherited;
     item.from =
       now && (item.kind === "flag" ? { ...now, type: "json", value: now.definition } : now);
+    if (item.rebased && item.to && item.from?.value)
+      item.to = { ...item.to, value: item.rebased(item.to.value, before?.value, item.from.value) };
     said = now
       ? `${now.updated_by} published version ${now.version} at ${clock(now.updated_at)}.`
       : `${item.key} was deleted meanwhile.`;
@@ -284,6 +289,7 @@ export function reasonsOf(e) {
  * @param {string} [of.said] the toast afterwards
  * @param {string} [of.summary]
  * @param {string} [of.reason] is filled in at first
+ * @param {() => void} [of.check] throws if the items must no longer be published
  * @param {any} [of.plan] the dry run that the items come from
  * @param {(query: object, reason?: string) => Promise<any>} [of.bulk] sends a plan that does not
  *   fit one transaction
@@ -298,6 +304,7 @@ export function review({
   said,
   summary,
   reason: suggested,
+  check,
   plan,
   bulk,
   scope,
@@ -470,6 +477,7 @@ export function review({
   async function submit() {
     const seen = changes.textContent + go.textContent;
     await judging;
+    check?.();
     if (go.disabled || seen !== changes.textContent + go.textContent)
       throw new Error("Read the results of the checks first.");
     const reason = why.value.trim(),
@@ -477,7 +485,7 @@ export function review({
     if (!direct) return propose();
     if (how.value)
       return WAYS.find((x) => x.label === how.value)
-        .submit(items.map(changeOf), reason)
+        .submit(items.map(changeOf), reason, consent)
         .catch(refused);
     if (!atField.hidden)
       return time > Date.now() ? propose(time) : atField.refuse("Choose a time in the future.");

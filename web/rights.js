@@ -48,6 +48,7 @@ const LENT = {
 };
 const lent = (test, root, verb, environment, key) =>
   test("write", `${root}${environment}/${key}`) ||
+  (verb === "propose" && may("write", "confman/draft")) ||
   LENT[verb].some((verbs) =>
     verbs.every((v) => test("write", `confman/${v}/${environment}/${key}`)),
   );

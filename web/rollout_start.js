@@ -1,7 +1,8 @@
 // The dialog that starts a rollout, with a preview of the clients that each wave would reach.
 import { h, debounced, dialog, field, note, plural, refill, sentence } from "./dom.js";
-import { call } from "./http.js";
+import { call, queryOf } from "./http.js";
 import { checkbox, hint, input, select, verdict } from "./parts.js";
+import { consentFor } from "./publish.js";
 import { reachVerdicts } from "./reach.js";
 
 /** @type {import("./parts.js").Choice[]} */
@@ -49,8 +50,12 @@ export const duration = (s) =>
 /**
  * Opens the dialog. Resolves with the new rollout, or with undefined if the user cancels.
  * @param {object} what {changes, change_log} or {draft}
+ * @param {{confirm?: boolean, force?: boolean}} given the refusals that the user has waived
  */
-export function startRollout(what) {
+export function startRollout(what, { confirm, force } = {}) {
+  /** @type {Record<string, boolean | undefined>} */
+  const consent = { confirm, force };
+  const url = (dry_run = "") => `/v1/rollouts?${queryOf({ ...consent, dry_run })}`;
   const waves = input("", { placeholder: "1, 10%, zone, all" }),
     bake = select("", BAKES, ""),
     query = input("", { class: "mono" }),
@@ -68,10 +73,16 @@ export function startRollout(what) {
     const mine = ++asked;
     let shown;
     try {
-      shown = preview(await call("POST", "/v1/rollouts?dry_run=true", plan()));
+      shown = preview(await call("POST", url("true"), plan()));
     } catch (e) {
       const { message, body } = /** @type {any} */ (e);
-      shown = [verdict("bad", sentence(message)), reachVerdicts(body)];
+      const waiver = consentFor(e),
+        waive = () => ((consent[waiver] = true), look());
+      shown = [
+        verdict("bad", sentence(message)),
+        reachVerdicts(body),
+        waiver in consent && h("li", {}, checkbox("Delete it anyway", false, waive)),
+      ];
     }
     if (mine === asked) refill(reach, shown);
   }
@@ -83,7 +94,7 @@ export function startRollout(what) {
       hook.value.trim() && { hook: hook.value.trim() },
       approves && { person: 1 },
     ].filter(Boolean);
-    const r = await call("POST", "/v1/rollouts", { ...plan(), gates });
+    const r = await call("POST", url(), { ...plan(), gates });
     dispatchEvent(new Event("rolloutstart"));
     note(`Rollout ${r.id} has started.`, ["Open", () => (location.hash = `#/rollouts?id=${r.id}`)]);
     return r;

@@ -88,7 +88,8 @@ const EVENTS = {
 
 WAYS.push({
   label: "In waves",
-  submit: (changes, reason) => orStay(startRollout({ changes, change_log: reason || undefined })),
+  submit: (changes, reason, consent) =>
+    orStay(startRollout({ changes, change_log: reason || undefined }, consent)),
 });
 
 /** @param {Rollout} r */

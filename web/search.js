@@ -45,6 +45,7 @@ const homeOf = ({ kind, name, environment, namespace }) => {
 };
 /** @type {(item: Item) => string} */
 const detailsOf = (x) =>
+  (x.deleted && `version ${x.version} is deleted`) ||
   [x.address, x.description, x.owner, x.tags?.join(", ")].filter(Boolean).join(" · ") ||
   (x.version ? `version ${x.version}${x.updated_by ? ` by ${x.updated_by}` : ""}` : "");
 

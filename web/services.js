@@ -283,8 +283,8 @@ function life(c, changes) {
   );
 }
 
-/** @param {Instance} x */
-function instanceRow(x) {
+/** @param {Instance} x @param {number} _ @param {Instance[]} shown */
+function instanceRow(x, _, shown) {
   const out = x.health === "maintenance" && !isHeldByHost(x),
     tone = TONES[x.health];
   return h(
@@ -301,6 +301,8 @@ function instanceRow(x) {
           "data-id": x.id,
         }),
     ),
+    shown.some((y) => y !== x && endpointOf(y) === endpointOf(x)) &&
+      hint(`This address is registered more than once. This registration is ${x.id}.`),
     x.provisional && hint("This member accepted it without a quorum. It is not committed yet."),
     tone !== "good" && h("p", {}, sentence(reasonOf(x))),
     x.notice && !x.why.includes(x.notice) ? hint(x.notice) : null,

@@ -359,6 +359,9 @@ export async function timeline(view) {
               link(nameOf(c), homeOf(c)),
               ` ${actionOf(c)}${c.environment ? ` in ${c.environment}` : ""}`,
             ),
+            values[i].length === 1 &&
+              values[i][0].version > 1 &&
+              hint("The previous version is not available, so the whole value is shown."),
             values[i].length > 0 && difference(values[i][1], values[i][0]),
           ),
         ),

@@ -77,6 +77,16 @@ module.exports = {
     }
     await page.visit("#/services");
     await page.see("No services that you can read");
+    await write("PUT", "roles/part", {
+      grants: [{ environment: "default", prefix: "shop/", verbs: ["read"] }],
+      permissions: [{ prefix: "confman/draft", right: "readwrite" }],
+    });
+    await page.visit("#/configs?key=shop/live&environment=default");
+    await page.reload();
+    await page.enter("Value", "2");
+    await page.hit("Review");
+    await page.see("Propose it for approval instead.");
+    await page.see("It passes all checks.");
     await close(page);
     await close(root);
   },

@@ -181,6 +181,138 @@ module.exports = {
     }
   },
 
+  async flags_stay_switched_off_when_a_stale_edit_is_published() {
+    for (const moment of ["editing", "reviewing", "overruled"]) {
+      const page = await opened("stopped", { enabled: true });
+      await page.enter("Owner", "ann");
+      if (moment === "reviewing") {
+        await page.hit(/^Review/);
+        await page.see("It passes all checks.");
+      }
+      await api("PUT", "flags/stopped", { enabled: false });
+      await page.see("while you were editing");
+      if (moment === "overruled") {
+        await page.hit("Switch on");
+        await page.reload();
+      }
+      if (moment === "reviewing") {
+        await page.hit("Publish");
+        await page.see("The diff now shows");
+        await page.hit("Publish");
+      } else await page.publish();
+      await page.see("is published as version");
+      assert.strictEqual(await variant("stopped", {}), moment === "overruled" ? "on" : "off");
+      assert.strictEqual((await stored("stopped")).metadata.owner, "ann");
+      await close(page);
+      await api("DELETE", "flags/stopped");
+    }
+  },
+
+  async flags_stay_switched_off_by_a_parent_during_a_review() {
+    await api("PUT", "environments/child", { parent: "default" });
+    await api("PUT", "flags/parental", { enabled: true });
+    const page = await open("#/flag?environment=child&name=parental");
+    await page.enter("Owner", "ann");
+    await page.hit(/^Review/);
+    await api("PUT", "flags/parental", { enabled: false });
+    await page.see("Switched off: everyone gets");
+    await page.confirm("Publish");
+    await page.see("The inherited flag has changed.");
+    await close(page);
+    await api("DELETE", "flags/parental");
+    await api("DELETE", "environments/child");
+  },
+
+  async flags_keep_a_later_edit_when_a_switch_is_undone() {
+    const page = await opened("undone", { percentage: 50 });
+    await page.hit("undone in default", "switch");
+    await page.getByRole("button", { name: "Undo" }).hover();
+    await api("PUT", "flags/undone", { percentage: 5, kill: true });
+    await page.hit("Undo");
+    await page.confirm("Publish");
+    await page.see("The change is undone.");
+    assert.deepStrictEqual(await stored("undone"), { percentage: 5 });
+    await close(page);
+    await api("DELETE", "flags/undone");
+  },
+
+  async flags_keep_line_breaks_in_variants() {
+    const page = await opened("lines", { variants: { a: "x\ny" }, defaultVariant: "a" });
+    await page.hit(/^a "x/);
+    await page.enter("Value", (await page.field("Value").inputValue()).replace("x", "z"));
+    await page.hit("Change");
+    await page.publish();
+    await page.see("published as version 2");
+    assert.strictEqual((await stored("lines")).variants.a, "z\ny");
+    await close(page);
+    await api("DELETE", "flags/lines");
+  },
+
+  async flags_keep_the_modulus_of_an_unleash_split() {
+    const fractional = Object.entries({ a: 33, b: 33, c: 34 });
+    const page = await opened("modulus", {
+      variants: { a: 1, b: 2, c: 3 },
+      bucketing: "unleash",
+      targeting: { fractional },
+    });
+    const users = Array.from({ length: 30 }, (_, i) => ({ targetingKey: `u${i}` }));
+    const results = () => Promise.all(users.map((x) => variant("modulus", x)));
+    const before = await results();
+    for (const name of "abc") await page.enter(`Share of ${name}`, "33.333");
+    await page.publish();
+    await page.see("published as version 2");
+    const moved = (await results()).filter((x, i) => x !== before[i]).length;
+    assert.ok(moved < 3, `${moved} users moved`);
+    await close(page);
+    await api("DELETE", "flags/modulus");
+  },
+
+  async flags_report_a_split_that_evaluation_ignores() {
+    const targeting = { fractional: Object.entries({ on: 99.5, off: 0.5 }) };
+    const page = await opened("decimal", { ...ON_OFF, targeting });
+    assert.strictEqual(await variant("decimal", { targetingKey: "a" }), "off");
+    await page.see("weights are not integers");
+    await page.enter("Percentage", "99.5");
+    await page.publish();
+    await page.see("published as version 2");
+    await page.see("Invalid split → 99.5%");
+    assert.strictEqual(await variant("decimal", { targetingKey: "a" }), "on");
+    await close(page);
+    await api("DELETE", "flags/decimal");
+  },
+
+  async flags_of_rare_shapes_are_described_and_edited() {
+    const page = await open("#/flags");
+    const wrong = await page.evaluate(async (plain) => {
+      const m = await import("/ui/flag_model.js");
+      const split = (...names) => ({ fractional: names.map((x) => [x, 1]) });
+      const on = { ...plain, defaultVariant: "on" },
+        targeting = { if: [m.people(["ann"]), "off"] },
+        variants = { a: true, b: true },
+        small = { percentage: 1.1 };
+      const store = {
+        follow: () => [],
+        at: () => ({ value: { ...plain, targeting: split("on") } }),
+      };
+      return [
+        [m.audienceOf({ enabled: true, targeting: {} }), "Everyone"],
+        [m.audienceOf({ ...on, schedule: { until: "2001-01-01T00:00:00Z" } }), "Everyone gets on"],
+        [m.audienceOf({ ...plain, targeting }), "Nobody"],
+        [m.audienceOf({ ...on, targeting }), "Everyone, 1 exception"],
+        [m.audienceOf({ variants, targeting: split("a", "b") }), "100%"],
+        [m.flagInWords({ variants, targeting: split("a", "a") }).slice(-12), "50% a, 50% a"],
+        [m.describeChange({ kill: true }, { state: "DISABLED" })[0], "killed → disabled"],
+        [m.blockerIn({ prerequisites: [{ flag: "x", variant: "off" }] }, store), undefined],
+        [m.planOf({ target_users: [] }).steps.length, 0],
+        [m.withPlan(small, m.planOf(small)).percentage, 1.1],
+        [m.defaultOf(m.withVariants({ ...small, variants: { on: 1 } }, { on: 1, off: 0 })), null],
+        [m.withTheirSwitch?.(on, plain, { ...plain, kill: true }).state, "DISABLED"],
+      ].filter(([found, expected]) => found !== expected);
+    }, ON_OFF);
+    assert.deepStrictEqual(wrong, []);
+    await close(page);
+  },
+
   async flags_with_variants_a_schedule_and_a_prerequisite() {
     await api("PUT", "flags/a-base", { enabled: true });
     const page = await opened("colour", {

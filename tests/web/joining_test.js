@@ -10,6 +10,9 @@ module.exports = {
     await inspectEveryLook(page, "joining", "0 of 1");
     await page.see("The CA");
     await page.hit("New join token…");
+    await page.field("Machines").pressSequentially("e");
+    await page.hit("Create");
+    await page.see("Machines must be a number.");
     await page.enter("Machines", "3");
     await page.hit("Create");
     const command = await page.field("Run this on the new machine").inputValue();

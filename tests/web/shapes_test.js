@@ -1,7 +1,7 @@
 // Edits and summaries of objects that were written through the API, in shapes that no form creates.
 // The tests of secrets use the seal of secrets_test.js.
 const assert = require("node:assert");
-const { BASE, api, becomes, close, open, put, read, until } = require("./browser.js");
+const { BASE, api, becomes, close, inspect, open, put, read, until } = require("./browser.js");
 
 module.exports = {
   async shapes_secret_fields_keep_their_type() {
@@ -26,7 +26,9 @@ module.exports = {
     for (const password of ["leaked", "new"])
       await api("PUT", "secrets/gone", { data: { user: "a", password } });
     await api("DELETE", "secrets/gone?versions=2");
-    const page = await open("#/secrets?path=gone");
+    const page = await open("#/search?find=gone");
+    await page.see("version 2 is deleted");
+    await page.visit("#/secrets?path=gone");
     await page.hit("New version…");
     await page.getByRole("dialog").getByLabel("Name").first().fill("user");
     await page.locator("dialog textarea").first().fill("b");
@@ -49,6 +51,64 @@ module.exports = {
     await page.locator("[aria-invalid=true]").waitFor();
     await close(page);
     await api("DELETE", "guards/decimal/");
+  },
+
+  async shapes_deletion_of_a_referenced_config_is_rolled_out() {
+    await put("waived/host", "a");
+    await put("waived/url", "//${waived/host}");
+    const page = await open("#/configs?key=waived/host&environment=default");
+    const headers = { "x-confman-client": "waived; instance=w; host=w" };
+    const stream = await fetch(`${BASE}/v1/subscribe?prefix=waived/`, { headers }),
+      reader = stream.body.getReader();
+    await reader.read();
+    async function start() {
+      await page.see("Each wave is watched");
+      await page.hit("Somebody else approves each wave", "checkbox");
+      await page.hit("Start");
+      await becomes(() => page.locator("dialog[open]").count(), 0);
+      const [{ id }] = (await api("GET", "rollouts")).items;
+      await api("POST", `rollouts/${id}:abort`, {});
+    }
+    await page.hit("Delete…");
+    await page.hit("Delete it anyway", "checkbox");
+    await page.choose("How", "In waves");
+    await page.confirm("Delete");
+    await start();
+    const changes = [{ key: "waived/host", op: "delete" }];
+    const { id } = await api("POST", "drafts?force=true", { title: "Waived", changes });
+    await page.visit(`#/drafts?id=${id}`);
+    await page.hit("Roll out…");
+    await page.hit("Delete it anyway", "checkbox");
+    await start();
+    await close(page);
+    await reader.cancel();
+    await api("DELETE", `drafts/${id}`);
+    for (const key of ["url", "host"]) await api("DELETE", `config/waived/${key}`);
+  },
+
+  async shapes_audit_folds_many_keys_and_finds_refused_ones() {
+    const txn = (success) =>
+      fetch(`${BASE}/v3/kv/txn`, { method: "POST", body: JSON.stringify({ success }) });
+    const write = (key, lease) => ({ request_put: { key: btoa(`audited/${key}`), lease } });
+    await txn(Array.from({ length: 110 }, (_, i) => write(`k${i}`)));
+    await txn([write("refused", 1)]);
+    const page = await open("#/audit?find=audited/");
+    await page.see("audited/refused");
+    assert.ok(await page.getByText("audited/k50").isHidden());
+    await inspect(page, "audit-batch");
+    await page.menu("and 107 more");
+    await page.see("audited/k50");
+    await close(page);
+    await txn([{ request_delete_range: { key: btoa("audited/"), range_end: btoa("audited0") } }]);
+  },
+
+  async shapes_instances_at_one_address_show_their_ids() {
+    const register = (id) => api("POST", "register", { service: "twin", id, port: 1, ttl_s: 0 });
+    const both = [await register("a"), await register("b")];
+    const page = await open("#/services?service=twin");
+    for (const { instance_id } of both) await page.see(instance_id);
+    await close(page);
+    for (const { instance_id } of both) await api("POST", "deregister", { instance_id });
   },
 
   async shapes_mixed_line_endings_are_kept() {

@@ -45,6 +45,7 @@ static bool matches(const struct audit_query *q, const struct jdoc *line)
         return false;
     return !q->prefix.len || span_starts(jdoc_get_text(line, "key"), q->prefix) ||
            any_starts(jdoc_member(line, SPAN("put")), q->prefix) ||
+           any_starts(jdoc_member(line, SPAN("asked")), q->prefix) ||
            any_starts(jdoc_member(line, SPAN("deleted")), q->prefix);
 }
 
