@@ -176,6 +176,24 @@ class TargetTest(Retention):
                      dict(version=1, prefix="app/"), dict(version=1, keys=["a"]), dict(key="k")):
             self.rollback(node, status=400, **body)
 
+    def test_time_with_more_keys_than_one_page(self) -> None:
+        node = self.serve(Node())
+        values = {f"k{i}": i for i in range(1001)}
+        self.ask(node, "POST", "import?format=json&prefix=app/", values)
+        then = self.ask(node, "PUT", "config/clock", dict(value=1))["updated_at"]
+        wait_until(lambda: self.ask(node, "PUT", "config/clock", dict(value=1))["updated_at"]
+                   > then, 5, "the clock advances")
+        for scope, edits in ((dict(prefix="app/"), 1), (dict(everything=True), 200)):
+            self.ask(node, "POST", "import?format=json&prefix=app/",
+                     {f"k{i}": -1 for i in range(edits)})
+            self.put(node, "app/new", 1)
+            self.compact(node)
+            self.assertEqual(self.rollback(node, time=then, **scope)["changed"], edits + 1)
+            self.assertEqual(self.ask(node, "GET", "export?format=json&prefix=app/"), values)
+        plan = self.ask(node, "POST", "rollback?dry_run=true",
+                        dict(time="1999-01-01T00:00:00Z", prefix="app/"))
+        self.assertEqual(plan["removed"], len(values))
+
 
 class SecretTest(Retention):
     def test_destroyed_is_gone(self):

@@ -366,3 +366,8 @@ enum err config_validate_mesh(const struct resolving *scope, bool forced, struct
 /* Returns the next string value in the JSON text, with its quotes, and moves *at past it. Field
  * names are skipped. Returns an empty span if there is none. */
 struct span config_next_json_string(struct span json, size_t *at);
+
+/* Sets a rollback's target revision from its target time: the last write to any of its keys at or
+ * before that time. If there is no such write, the revision is 1, which may have been compacted. */
+void change_set_resolve_rollback_time(struct change_set *c, const struct kv *kv,
+                                      struct arena *arena);

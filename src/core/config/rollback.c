@@ -186,19 +186,9 @@ static void report_missing_version(struct change_set *c, const struct kv *kv, st
     change_set_add_error(c, ERR_COMPACTED, SPAN_NONE, detail);
 }
 
-/* Converts a rollback's target time or version to a revision. A time maps to the last write to any
- * of the rollback's keys at or before that time. If there is no such write, the result is revision
- * 1, which may have been compacted. */
-static enum err find_revision(struct change_set *c, const struct kv *kv, struct arena *arena)
+void change_set_resolve_rollback_time(struct change_set *c, const struct kv *kv,
+                                      struct arena *arena)
 {
-    if (c->has_version) {
-        c->revision = kv_revision_of(kv, c->keys[0], c->version);
-        if (!c->revision)
-            report_missing_version(c, kv, arena);
-        return ERR_OK;
-    }
-    if (!c->has_time)
-        return ERR_OK;
     c->revision = 1;
     for (size_t i = 0; i < c->n_keys + c->n_scopes; i++) {
         struct span key = i < c->n_keys ? c->keys[i] : c->scopes[i - c->n_keys];
@@ -206,7 +196,6 @@ static enum err find_revision(struct change_set *c, const struct kv *kv, struct 
         int64_t revision = kv_revision_at(kv, key, end, c->at_ms);
         c->revision = revision > c->revision ? revision : c->revision;
     }
-    return ERR_OK;
 }
 
 enum err change_set_plan_rollback(struct change_set *c, const struct kv *kv, struct arena *arena)
@@ -217,8 +206,15 @@ enum err change_set_plan_rollback(struct change_set *c, const struct kv *kv, str
      * key, because a list of keys may legitimately include a config that never existed. */
     if (c->n_keys == 1 && report_flag_as_config(c, kv, c->keys[0], arena))
         return ERR_OK;
-    enum err e = find_revision(c, kv, arena);
-    if (e == ERR_OK && c->n_keys && !c->n_faults)
+    if (c->has_time) {
+        change_set_resolve_rollback_time(c, kv, arena);
+    } else if (c->has_version) {
+        c->revision = kv_revision_of(kv, c->keys[0], c->version);
+        if (!c->revision)
+            report_missing_version(c, kv, arena);
+    }
+    enum err e = ERR_OK;
+    if (c->n_keys && !c->n_faults)
         e = undo_keys(&u, kv);
     for (size_t i = 0; i < c->n_scopes && e == ERR_OK; i++) {
         struct change_walk then = { { c->scopes[i] }, 1, c->revision };
