@@ -234,7 +234,10 @@ export const search = (view, label) => {
     e.preventDefault();
   };
   view.watch(["find"], () => (box.value = view.get("find")));
-  view.keys["/"] = () => box.focus();
+  view.keys["/"] = () => {
+    box.focus();
+    box.select();
+  };
   return h(
     "div",
     { class: "search" },

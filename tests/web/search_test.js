@@ -17,7 +17,9 @@ module.exports = {
     const page = await open("#/overview");
     await page.see("Recent changes");
     await page.keys("Control+k");
-    await page.getByRole("searchbox").and(page.locator(":focus")).fill("QUINCE");
+    await page.getByRole("searchbox").and(page.locator(":focus")).fill("earlier");
+    await page.keys("Control+k");
+    await page.keyboard.insertText("QUINCE");
     await becomes(() => names(page), [`quince/${MARKUP}`, "pear", "plum"]);
     await page.see(`${MARKUP} Quince jam`);
     assert.strictEqual(await page.locator("main img").count(), 0);
