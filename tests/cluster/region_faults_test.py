@@ -1077,6 +1077,23 @@ class Clocks(Regions):
         self.assertEqual([c["lost"]["region"] for c in eu.get("conflicts")["items"]], ["eu"])
         eventually(lambda: {a["kind"] for a in us.get("regions")["alarms"]} <= {"health"})
 
+    @pytest.mark.check
+    def test_restamping_with_a_prefix_that_no_other_region_has(self) -> None:
+        eu, us, ap = self.regions(eu=1, us=1, ap=1)
+        eu.cli("region", "share", "pair/", "replicated", "eu", "ap")
+        eventually(lambda: ap.ask("PUT", "keys/pair/k", "old").status < 300)
+        eu.sees("pair/k", "old")
+        eu.cli("region", "remove", "ap")
+        self.set_clock(eu.door, 3600)
+        for key in "r/ahead", "pair/k":
+            eventually(lambda: eu.ask("PUT", "keys/" + key, "v").status < 300)
+        self.set_clock(eu.door, 0)
+        alarm(us, "clock_ahead")
+        eu.cli("region", "restamp")
+        us.sees("r/ahead", "v")
+        eu.cli("region", "share", "pair/", "replicated", "eu", "us")
+        us.sees("pair/k", "v")
+
     def test_quorum_writes_stay_in_order_whichever_way_a_clock_is_wrong(self):
         eu, us, ap = self.regions(eu=1, us=1, ap=1)
         self.cut(eu, ap)

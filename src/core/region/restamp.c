@@ -52,17 +52,28 @@ static bool is_caught_up(const struct region_sync *y, int64_t since_ms)
     return true;
 }
 
+static bool is_shared_with_a_peer(const struct region_sync *y, uint32_t group)
+{
+    const struct region_state *s = *y->state;
+    for (size_t i = 0; i < y->peers.n; i++)
+        if (region_is_in_replication_group(state_table(s), name_of(&y->peers.items[i]->name),
+                                           group))
+            return region_self_is_in_replication_group(s, group);
+    return false;
+}
+
 /* True if region_sync_max_replicated_hlc is at least the timestamp of every record that we have
  * applied and will keep. `endings` gives the last of our own records that is kept in each group.
  * `fresh` means that every region has sent a heartbeat since we stopped writing. A heartbeat
- * accounts for its sender's own records, so those need no check. */
+ * accounts for its sender's own records, so those need no check. Groups that only this region
+ * stores are skipped: nobody can report their records, or write concurrently. */
 static bool floor_is_complete(const struct region_sync *y,
                               const struct writer_final_position *endings, bool fresh)
 {
     const struct region_state *s = *y->state;
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
         const struct region_vector *applied = &s->groups[group].applied;
-        for (size_t i = 0; region_self_is_in_replication_group(s, group) && i < applied->n; i++) {
+        for (size_t i = 0; is_shared_with_a_peer(y, group) && i < applied->n; i++) {
             struct region_record_id dot = applied->items[i];
             if (dot.origin == s->table->origin)
                 dot.number = endings[group].last.number;
