@@ -180,6 +180,32 @@ class TwoHomes(Readable):
         self.assertEqual(us.ask("GET", "secrets/db?version=%d" % first).status, 404)
         self.assertEqual([conflicts(r) for r in (eu, us)], [[], []])
 
+    def test_the_old_home_destroys_a_version_that_only_a_conflict_has(self) -> None:
+        eu, us = self.eu, self.us
+        with self.two_homes():
+            for path in "own-removed", "own-destroyed":
+                put(us, path)
+                version = eu.do("PUT", "secrets/" + path, dict(data=dict(p="x"))).json["version"]
+            eu.cli("secret", "destroy", "own-destroyed", "--versions", str(version))
+            eu.do("DELETE", "secrets/own-removed?all=true")
+        found = [c for c in conflicts(us, "confman/secret/secret/own-") if not c["deleted"]]
+        self.assertEqual(["destroyed" in c["summary"] for c in found], [True] * 3)
+
+    def test_a_recreated_secret_is_restored(self) -> None:
+        eu, us = self.eu, self.us
+        put(eu, "anew")
+        with self.two_homes():
+            eu.do("DELETE", "secrets/anew?all=true")
+            eu.do("PUT", "secrets/anew", dict(data=dict(p="recreated")))
+            put(us, "anew")
+        removal, _ = conflicts(us, "confman/secret/")
+        self.assertIn("recreated", us.cli("region", "restore", removal["id"], "--force", status=1))
+        us.cli("region", "restore-all", "eu", status=1)
+        self.assertEqual(len(conflicts(us, "confman/secret/")), 2)
+        us.cli("region", "restore-all", "eu", "--force")
+        self.assertEqual(us.get("secrets/anew")["data"], dict(p="recreated"))
+        self.assertEqual(conflicts(us), [])
+
     def test_a_removed_secret_leaves_the_conflicts(self):
         eu, us = self.eu, self.us
         paths = "during", "after", "recreated"

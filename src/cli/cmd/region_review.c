@@ -171,6 +171,8 @@ static bool restore_write(const struct options *o, const json_t *c, json_t *outc
         return false;
     const json_t *earlier =
         json_object_getn(outcomes, json_string_value(key), json_string_length(key));
+    if (jsonr_get_bool(c, "recreated"))
+        return json_is_true(earlier) && resolve_conflict(o, c, false, incomplete) == 0;
     struct options again = *o;
     if (json_is_true(earlier) && !jsonr_get_bool(c, "may_undo_revocation"))
         option_set(&again, "force", "true");
@@ -206,6 +208,27 @@ static void order_deletions_last(json_t *conflicts)
     json_array_extend(conflicts, ordered);
     json_decref(ordered);
     json_decref(deletions);
+}
+
+/* Restoring a secret's removal would erase the versions in its later conflicts. Marks such removals
+ * as "recreated" and moves them to the end, to be discarded once the later writes are restored. */
+static void defer_removals_of_recreated_secrets(json_t *conflicts)
+{
+    json_t *written = json_object();
+    for (size_t i = json_array_size(conflicts); i-- > 0;) {
+        json_t *c = json_array_get(conflicts, i);
+        const char *key = jsonr_get_string(c, "key");
+        if (!span_starts(span_text(key), SPAN(SECRET_ROOT)))
+            continue;
+        if (!jsonr_get_bool(c, "deleted")) {
+            json_object_set_new(written, key, json_true());
+        } else if (json_object_get(written, key)) {
+            json_object_set_new(c, "recreated", json_true());
+            json_array_append(conflicts, c);
+            json_array_remove(conflicts, i);
+        }
+    }
+    json_decref(written);
 }
 
 /* Moves the conflicts of the keys that start with `prefix` to the front, in the same order. If
@@ -251,6 +274,7 @@ static int review(const struct options *o, bool restore)
     json_t *found = select_by_reason(o, written);
     json_decref(written);
     order_deletions_last(found);
+    defer_removals_of_recreated_secrets(found);
     /* Restore encryption keys before the data that they encrypt. The original order does not ensure
      * that, because a key rotation writes the keys last. */
     move_to_front(found, SECRET_MESH, false);

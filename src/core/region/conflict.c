@@ -156,6 +156,53 @@ static struct entry make_conflict(const struct region_state *s, uint32_t group,
                            .author = won->author };
 }
 
+static void erase_from_conflict(struct region_state *s, const struct kv_version *v,
+                                const struct entry *later, struct arena *arena)
+{
+    struct region_conflict c;
+    struct kv_put_result result;
+    struct span bytes = kv_value(v);
+    if (region_conflict_decode(bytes, arena, &c) != ERR_OK || c.lost.deleted ||
+        c.lost.origin != later->origin || span_is(c.why, "revoked"))
+        return;
+    struct entry e = { .key = c.key,
+                       .there = THERE_VALUE,
+                       .value = c.value,
+                       .hlc = c.lost.hlc,
+                       .origin = c.lost.origin,
+                       .number = c.lost.number };
+    revocation_erase_destroyed_versions(s, &e, arena);
+    if (span_equal(e.value, c.value) || kv_get(s->kv, kv_key(v), 0) != v)
+        return;
+    struct span header = span_of(bytes.data, bytes.len - c.value.len);
+    struct kv_put put = { .key = arena_copy(arena, kv_key(v)),
+                          .value = ARENA_JOIN(arena, header, e.value) };
+    region_begin_txn(s, later->time_ms, later->author);
+    enum err err = kv_put(s->kv, &put, &result);
+    CHECK(err == ERR_OK);
+}
+
+/* The losing write `lost` may have destroyed a secret's version that exists only in earlier
+ * conflicts. Erases it there now, because the revocation marker does not last. */
+static void erase_from_earlier_conflicts(struct region_state *s, const struct entry *lost)
+{
+    enum { PAGE = 1000, HASH_DIGITS = 16 };
+    struct arena arena;
+    if (!s->table->restore_rules || !revocation_writer_marked_secret(s, lost))
+        return;
+    arena_open_small(&arena, s->alloc);
+    struct span end = conflict_key(lost, lost, &arena),
+                hash = span_from(end, end.len - HASH_DIGITS);
+    struct kv_page page = { .next = keys_prefix(KEYS_CONFLICT) };
+    while (!page.over &&
+           kv_page(s->kv, page.next, end, kv_revision(s->kv), PAGE, &arena, &page) == ERR_OK)
+        for (size_t i = 0; i < page.n; i++)
+            if (span_equal(span_from(kv_key(page.items[i]), kv_key(page.items[i]).len - hash.len),
+                           hash))
+                erase_from_conflict(s, page.items[i], lost, &arena);
+    arena_close(&arena);
+}
+
 static void add(struct region_state *s, uint32_t group, const struct entry *lost,
                 const struct entry *won, uint64_t winner, const char *why)
 {
@@ -166,6 +213,8 @@ static void add(struct region_state *s, uint32_t group, const struct entry *lost
      * Revoked versions of a transit key must not decrypt, so they are kept only in the conflict. */
     bool revoked_key = s->failover_rules && revoked && keyring_is_transit_key(lost->key);
     bool may_exist = s->failover_rules && !won->there && deletion_may_be_undone(s, group, lost);
+    if (!revoked)
+        erase_from_earlier_conflicts(s, lost);
     if (nothing_lost(lost, won) ||
         (!revoked_key && keyring_save_keys_of_losing_write(s, lost, won)) ||
         takes_effect(s, group, lost, won) ||

@@ -496,6 +496,18 @@ static bool remove_revoked(const struct region_state *s, struct entry *e,
     return changed || restricted;
 }
 
+bool revocation_writer_marked_secret(const struct region_state *s, const struct entry *e)
+{
+    struct items markers = { 0 };
+    bool marked = false;
+    if (is_secret(e))
+        find_markers(s, e->space, e->key, NULL, &markers);
+    for (size_t i = 0; !marked && i < markers.list.n; i++)
+        marked = region_entry_from_non_kv_item(s, markers.list.items[i]).origin == e->origin;
+    VEC_CLOSE(&markers.list, s->alloc);
+    return marked;
+}
+
 void revocation_erase_destroyed_versions(const struct region_state *s, struct entry *lost,
                                          struct arena *arena)
 {

@@ -464,6 +464,9 @@ bool revocation_will_delete_winning_write(const struct region_state *s, const st
  * secret `won`. */
 bool revocations_cover_losing_secret_write(const struct region_state *s, const struct entry *lost,
                                            const struct entry *won);
+/* True if `e` is a secret for which its own writer has left a revocation marker. */
+bool revocation_writer_marked_secret(const struct region_state *s, const struct entry *e);
+
 /* Call before storing the secret `lost` as a conflict. Erases the versions that another home region
  * has destroyed, so that the conflict does not preserve their data. */
 void revocation_erase_destroyed_versions(const struct region_state *s, struct entry *lost,

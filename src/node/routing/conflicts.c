@@ -370,6 +370,27 @@ static const char *secret_restore_objection(struct call *call, const struct regi
     return NULL;
 }
 
+/* True if `c` is the removal of a secret, and a later conflict shows that the same writer recreated
+ * the secret. Restoring the removal would erase that conflict's versions. */
+static bool secret_was_recreated(const struct kv *kv, const struct conflict *c, struct arena *arena)
+{
+    enum { PAGE = 1000, HASH_DIGITS = 16 };
+    struct kv_page page = { .next = c->name };
+    struct region_conflict later;
+    if (!c->of.lost.deleted || !span_starts(c->of.key, keys_prefix(KEYS_SECRET)))
+        return false;
+    struct span hash = span_from(c->name, c->name.len - HASH_DIGITS);
+    while (!page.over && kv_page(kv, page.next, keys_prefix_end(KEYS_CONFLICT), kv_revision(kv),
+                                 PAGE, arena, &page) == ERR_OK)
+        for (size_t i = 0; i < page.n; i++)
+            if (span_equal(span_from(kv_key(page.items[i]), kv_key(page.items[i]).len - hash.len),
+                           hash) &&
+                region_conflict_decode(kv_value(page.items[i]), arena, &later) == ERR_OK &&
+                !later.lost.deleted && later.lost.origin == c->of.lost.origin)
+                return true;
+    return false;
+}
+
 static bool is_mount_record(const struct region_conflict *c)
 {
     return c->space == REGION_KEY && span_starts(c->key, SPAN(MOUNT_RECORDS));
@@ -552,6 +573,10 @@ static void restore(struct call *call, const struct region_conflict *c)
         call_refuse_http(call, ERR_PRECONDITION,
                          "restoring this write would replace the cluster CA, and lock out members "
                          "and clients: discard the conflict, and use confman ca rotate if needed");
+    } else if (secret_was_recreated(m->kv, call->regional->restoring, &call->arena)) {
+        call_refuse_http(call, ERR_PRECONDITION,
+                         "restoring this removal would erase the recreated secret in a later "
+                         "conflict: discard the conflict that you do not want");
     } else if (is_restored_with_mount(m->kv, c)) {
         discard(call, (struct conflict *)call->work);
     } else if (!call->rest->regions->force && region_conflict_restore_may_undo_revocation(c)) {
