@@ -5,6 +5,8 @@ import os
 import subprocess
 import unittest
 
+import pytest
+
 from lib.node import Node, confman_bin, confman_only, wait_until
 from lib.seal import sealed_node
 from lib.web import curl
@@ -176,6 +178,7 @@ class TargetTest(Retention):
                      dict(version=1, prefix="app/"), dict(version=1, keys=["a"]), dict(key="k")):
             self.rollback(node, status=400, **body)
 
+    @pytest.mark.check
     def test_time_with_more_keys_than_one_page(self) -> None:
         node = self.serve(Node())
         values = {f"k{i}": i for i in range(1001)}
