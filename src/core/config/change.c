@@ -21,6 +21,8 @@ struct change *change_set_add_item(struct change_set *c, struct arena *arena)
         c->items = items;
         c->cap = cap;
     }
+    /* A set that is planned again, as after a conflict, reuses the slots of its last plan. */
+    c->items[c->n] = (struct change){ 0 };
     return &c->items[c->n++];
 }
 
