@@ -188,6 +188,8 @@ static void print_list(const json_t *answer)
         { 0 },
     };
     table_print(columns, NULL, json_object_get(answer, "items"), rollout_cells);
+    if (json_object_get(answer, "next_before"))
+        cli_error(EXIT_DONE, "there may be older rollouts; raise --limit to see them");
 }
 
 static void print_clients(const json_t *answer)

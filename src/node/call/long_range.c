@@ -177,6 +177,9 @@ static bool scan_step(struct long_range *x, enum err *e)
 {
     struct range_part *p = &x->parts[x->at];
     bool more = kv_range_cursor_step(p->work, READING_STEP_KEYS);
+    /* Which pairs are within the limit is known only when the sort has finished. */
+    if (more && p->measured > kv_range_cursor_result(p->work)->n)
+        return true;
     more = measure(x, p, e) || more;
     x->at += !more;
     return x->at < x->n_parts;

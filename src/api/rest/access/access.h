@@ -6,7 +6,6 @@
 enum {
     REST_USER_ROLES_MAX = 64, /* maximum number of roles in one PUT of a user */
     REST_GRANTS_MAX = 256,    /* maximum number of key ranges that one PUT of a role expands to */
-    REST_ACCOUNTS_MAX = 1000, /* maximum number of service accounts in a list response */
     /* longest TTL of a service account's API key, if the key expires at all */
     REST_KEY_TTL_MAX_S = 10 * 366 * 24 * 3600,
 };

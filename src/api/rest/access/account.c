@@ -63,7 +63,7 @@ void account_request(const struct access_request *a, struct arena *arena, struct
 {
     bool all = a->verb == ACCESS_ACCOUNTS;
     struct span key = all ? SPAN(ACCOUNT_ROOT) : account_place(a->name, arena);
-    out->range = (struct kv_range){ .key = key, .limit = REST_ACCOUNTS_MAX };
+    out->range = (struct kv_range){ .key = key };
     if (all)
         out->range.range_end = kv_prefix_end(key, arena);
 }
