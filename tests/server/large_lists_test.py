@@ -12,6 +12,8 @@ MANY = 1100
 
 
 class LargeListsTest(Rest):
+    args = ("--history-keep", "1")
+
     def put_all(self, items):
         for at in range(0, len(items), 50):
             answers = pipelined(self.node, *(("PUT", *item) for item in items[at:at + 50]))
@@ -40,3 +42,20 @@ class LargeListsTest(Rest):
             done = subprocess.run([confman_bin(), "rollout", "list", "--limit", limit, "--endpoint",
                                    self.node.endpoint], capture_output=True, text=True, check=True)
             self.assertEqual("raise --limit" in done.stderr, limit == "1", done)
+
+    def test_a_large_rollback_warns_of_its_deletions(self):
+        then = str(self.put("k", 1).json["revision"])
+        self.call("POST", "/v1/import?format=json&prefix=p/", body=dict.fromkeys(range(130), 1))
+        done = subprocess.run([confman_bin(), "rollback", then, "p/", "--prefix", "--endpoint",
+                               self.node.endpoint], stdin=subprocess.DEVNULL, capture_output=True,
+                              text=True, check=True)
+        self.assertIn("deletions: 130", done.stderr)
+
+    def test_an_export_is_refused_if_a_late_page_is_compacted(self):
+        query, file = "?format=json&prefix=" + self.name(), {f"{i:03}": i for i in range(500)}
+        then = self.call("POST", "/v1/import" + query, body=file).json["revision"]
+        path = f"/v1/export{query}&revision={then}"
+        now = self.put("499", 0).json["revision"]
+        self.assertEqual(self.call("GET", path).json, file)
+        self.etcdctl("compact", str(now), "--physical")
+        self.problem(self.call("GET", path), 410)

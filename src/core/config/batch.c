@@ -76,6 +76,7 @@ static bool read_head(const struct kv_version *v, struct arena *arena, struct ba
                            .why = jdoc_get_text(head, "why"),
                            .changes = jdoc_get_uint(head, "changes", 0),
                            .unchanged = jdoc_get_uint(head, "unchanged", 0),
+                           .removed = jdoc_get_uint(head, "removed", 0),
                            .undoes = jdoc_get_uint(head, "undoes", 0),
                            .head = v };
     const struct jdoc *now = jdoc_get(head, "now");
@@ -135,6 +136,7 @@ static struct span head_text(const struct batch *b, struct arena *arena)
     jsonw_put_text_if_set(&w, "why", b->why);
     jsonw_put_number(&w, "changes", b->changes);
     jsonw_put_number(&w, "unchanged", b->unchanged);
+    jsonw_put_number_if_set(&w, "removed", b->removed);
     jsonw_put_number_if_set(&w, "undoes", b->undoes);
     if (b->without_now)
         jsonw_put_bool(&w, "now", false);

@@ -579,7 +579,8 @@ struct batch {
     struct span environment, prefix, log;
     struct span why; /* the reason, if the batch is stopped */
     int64_t changes, unchanged;
-    int64_t undoes; /* id of the earlier batch that this batch undoes, or 0 */
+    int64_t removed; /* deletions among the changes; 0 if an earlier release wrote the record */
+    int64_t undoes;  /* id of the earlier batch that this batch undoes, or 0 */
     /* True if the request is known not to have set now=true, which bypasses rollouts. It is false
      * for a batch stored before cluster version 11, because those batches do not record the
      * setting. */

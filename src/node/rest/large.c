@@ -306,6 +306,8 @@ static void begin_store(struct large *x)
                                .changes = (int64_t)c->n,
                                .unchanged = (int64_t)c->unchanged,
                                .undoes = c->undoes };
+    for (size_t i = 0; i < c->n; i++)
+        x->batch.removed += c->items[i].deletes;
     x->batch.without_now = n->machine.level >= MACHINE_LEVEL_GUARDS && !c->consent->now;
     x->phase = STORING;
     x->revision = 0;

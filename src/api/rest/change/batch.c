@@ -60,6 +60,7 @@ static void write_batch(struct jsonw *w, const struct batch *b, const struct kv 
     jsonw_put_number(w, "changed", b->changes - left);
     jsonw_put_number(w, "left", left);
     jsonw_put_number(w, "unchanged", b->unchanged);
+    jsonw_put_number_if_set(w, "removed", b->state == BATCH_DONE ? b->removed : 0);
     jsonw_put_number_if_set(w, "undoes", b->undoes);
     jsonw_put_text_if_set(w, "change_log", b->log);
     jsonw_put_text_if_set(w, "why", b->why);

@@ -23,8 +23,8 @@ enum {
 struct rest_export {
     struct rest_call *call;
     struct arena *arena;
-    bool checks;       /* a shell's names, before anything is written */
-    struct buf names;  /* hashes of those, in a table */
+    bool checks;       /* a first pass looks for errors, and writes nothing */
+    struct buf names;  /* hashes of a .env file's names, in a table */
     size_t n_names, n; /* n: configs that are written */
     size_t work;       /* bytes of output, and of work on references, so far */
     struct buf after;
@@ -466,7 +466,8 @@ struct rest_export *rest_export_open(struct rest_call *call, int64_t revision, s
     struct rest_export *x = ARENA_NEW(arena, struct rest_export);
     x->call = call;
     x->arena = arena;
-    x->checks = call->format == FORMAT_ENV;
+    /* At an old revision, any key's version may be compacted. Find out before the 200 is sent. */
+    x->checks = call->format == FORMAT_ENV || call->revision > 0;
     call->revision = call->revision > 0 ? call->revision : revision;
     call->after = SPAN_NONE;
     buf_open(&x->names, arena->alloc);
@@ -512,7 +513,7 @@ static enum err look(const struct rest_export *x, const struct kv *kv, struct ar
     return e;
 }
 
-/* Writes one config, or only checks it during the first pass over a .env file. */
+/* Writes one config, or only checks it during the first pass. */
 static enum err export_config(struct rest_export *x, const struct kv *kv,
                               const struct kv_version *v, struct arena *arena, struct buf *out)
 {
@@ -523,6 +524,8 @@ static enum err export_config(struct rest_export *x, const struct kv *kv,
                                  arena_text(arena, key));
         return ERR_CONFLICT;
     }
+    if (x->checks && x->call->format != FORMAT_ENV)
+        return ERR_OK;
     if (x->call->format == FORMAT_JSON) {
         write_json(x->call, v, x->n == 0, arena, out);
     } else if (x->call->format == FORMAT_YAML && v->type == KV_JSON &&
