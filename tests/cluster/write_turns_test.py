@@ -108,3 +108,17 @@ def test_a_turn_ends_if_its_member_is_too_slow(cluster: Cluster) -> None:
         wait_until(lambda: leader.metrics()["confman_write_turns_expired_total"] > before, SECONDS,
                    "a turn times out")
         cluster.delay([slow.number], 15)
+
+
+def test_a_follower_that_delays_nobody_needs_no_pause_between_turns(cluster: Cluster) -> None:
+    slow, count, round_trips = cluster.followers()[0], 8, 0
+    cluster.delay([slow.number], 280)
+    with ThreadPoolExecutor(count) as pool:
+        writes = [pool.submit(reference, slow) for _ in range(count)]
+        while not all(write.done() for write in writes):
+            Request(slow.port, "GET", "/v1/config/host?consistency=linearizable").result()
+            round_trips += 1
+    cluster.delay([slow.number], 15)
+    for write in writes:
+        write.result()
+    assert round_trips <= 2 * count

@@ -85,8 +85,12 @@ static void release_writes(struct node *n, uint64_t member)
     for (size_t i = 1; i < count; i++)
         if (released[i].proposal.conflicts > released[first].proposal.conflicts)
             first = i;
+    if (count)
+        release_write(n, &released[first]);
+    /* The rest keep their order of arrival. */
     for (size_t i = 0; i < count; i++)
-        release_write(n, &released[(first + i) % count]);
+        if (i != first)
+            release_write(n, &released[i]);
 }
 
 /* ---- turns ---- */
@@ -100,6 +104,15 @@ static int64_t backoff_end_ms(const struct write_turns *t, uint64_t member)
     return until_ms;
 }
 
+static bool delays_other_members(const struct node *n)
+{
+    const struct write_turns *t = &n->state.replica->turns;
+    for (size_t i = 0; i < t->held.n; i++)
+        if (origin_of(n, &t->held.items[i].proposal) != t->member)
+            return true;
+    return false;
+}
+
 static void end_turn(struct node *n)
 {
     struct write_turns *t = &n->state.replica->turns;
@@ -109,7 +122,7 @@ static void end_turn(struct node *n)
     for (size_t i = 1; i < RAFT_MEMBERS_MAX; i++)
         if (t->backoffs[i].until_ms < oldest->until_ms)
             oldest = &t->backoffs[i];
-    if (t->member != n->header.member_id)
+    if (t->member != n->header.member_id && delays_other_members(n))
         *oldest = (struct turn_backoff){ t->member, now_ms + backoff_ms };
     n->metrics.write_turns_expired += took_ms >= WRITE_TURN_MS;
     release_writes(n, t->member);

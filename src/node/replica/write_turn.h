@@ -12,7 +12,7 @@
  *    the held writes that are not contended.
  *
  * Turns affect only liveness: the compares still decide, and a held write is checked for admission
- * when it is released. Other writes may overtake it, because its client still waits for it. */
+ * when it is released. Other writes may overtake it, like any write whose outcome is not known. */
 #pragma once
 #include "io/loop/loop.h"
 #include "node/replica/forward.h"
@@ -21,7 +21,8 @@ enum {
     WRITE_TURN_CONFLICTS = 3, /* A write is contended once it has lost this many attempts. */
     WRITE_TURN_MS = 500,      /* the longest turn */
     /* How long a follower waits for its next turn if the last one timed out. Otherwise it waits as
-     * long as the last one took, so that a slow follower leaves time for the other members. */
+     * long as the last one took, so that a slow follower leaves time for the other members. It
+     * does not wait after a turn that delayed none of them. */
     WRITE_TURN_BACKOFF_MS = 2000,
 };
 
