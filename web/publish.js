@@ -522,7 +522,7 @@ export function review({
         ),
       total > 3 ? [form, changes] : [changes, form],
     ],
-    other: { action: "Save as draft", submit: () => propose() },
+    other: { action: "Save as draft", submit: () => (check?.(), propose()) },
     begun(...buttons) {
       [go, second] = buttons;
       label();

@@ -210,15 +210,17 @@ module.exports = {
 
   async flags_stay_switched_off_by_a_parent_during_a_review() {
     await api("PUT", "environments/child", { parent: "default" });
-    await api("PUT", "flags/parental", { enabled: true });
-    const page = await open("#/flag?environment=child&name=parental");
-    await page.enter("Owner", "ann");
-    await page.hit(/^Review/);
-    await api("PUT", "flags/parental", { enabled: false });
-    await page.see("Switched off: everyone gets");
-    await page.confirm("Publish");
-    await page.see("The inherited flag has changed.");
-    await close(page);
+    for (const action of ["Publish", "Save as draft"]) {
+      await api("PUT", "flags/parental", { enabled: true });
+      const page = await open("#/flag?environment=child&name=parental");
+      await page.enter("Owner", "ann");
+      await page.hit(/^Review/);
+      await api("PUT", "flags/parental", { enabled: false });
+      await page.see("Switched off: everyone gets");
+      await page.confirm(action);
+      await page.see("The inherited flag has changed.");
+      await close(page);
+    }
     await api("DELETE", "flags/parental");
     await api("DELETE", "environments/child");
   },
