@@ -196,6 +196,7 @@ static bool must_rewrite(struct rewriter *r, const struct change_set *c, const s
             flagset_is_flag_switched_off(x->value, arena) && is_scheduled(r, kv, x, arena));
 }
 
+/* The dropped items stay in the array, after the first c->n, for compare_unchanged. */
 static void drop_unchanged(struct change_set *c, const struct kv *kv, enum rewrite when,
                            struct arena *arena)
 {
@@ -213,11 +214,15 @@ static void drop_unchanged(struct change_set *c, const struct kv *kv, enum rewri
             change_set_add_error(c, ERR_KEY_DUPLICATE, x->pointer, "this key is changed twice");
         check_version(c, x);
     }
-    for (size_t i = 0; i < c->n && !c->n_faults; i++)
-        if (is_unchanged(&c->items[i]) && !must_rewrite(&rewriter, c, kv, &c->items[i], arena))
+    for (size_t i = 0; i < c->n && !c->n_faults; i++) {
+        struct change x = c->items[i];
+        if (is_unchanged(&x) && !must_rewrite(&rewriter, c, kv, &x, arena)) {
             c->unchanged++;
-        else
-            c->items[kept++] = c->items[i];
+            continue;
+        }
+        c->items[i] = c->items[kept];
+        c->items[kept++] = x;
+    }
     c->n = c->n_faults ? c->n : kept;
 }
 
@@ -260,25 +265,55 @@ size_t change_append_kv_ops(const struct change_set *c, const struct change *x, 
     return n;
 }
 
+static struct kv_compare compare_of(const struct change *x)
+{
+    return (struct kv_compare){ .key = x->key,
+                                .target = KV_IF_MOD,
+                                .result = KV_IF_EQUAL,
+                                .number = x->before ? x->before->mod_revision : 0 };
+}
+
+/* Returns the number of dropped items to compare: none if the request as a whole is too large for
+ * one transaction. */
+static size_t count_compared_noops(const struct change_set *c)
+{
+    size_t dropped = c->unchanged - c->so_before;
+    return c->n + dropped + c->more.n_compares <= CHANGES_MAX ? dropped : 0;
+}
+
+/* A key that already has its value is not written, but must still have that value when the others
+ * are. A compare needs read permission, which a draft's publisher may lack. Returns the number of
+ * compares. */
+static size_t compare_unchanged(const struct change_set *c, struct kv_compare *out)
+{
+    size_t n = 0;
+    for (size_t i = 0; i < count_compared_noops(c); i++) {
+        const struct change *x = &c->items[c->n + i];
+        struct request read = { .type = REQUEST_RANGE, .range = { .key = x->key } };
+        if (!c->world || !c->world->permits ||
+            c->world->permits(c->world->context, &read) == ERR_OK)
+            out[n++] = compare_of(x);
+    }
+    return n;
+}
+
 /* Builds a transaction that applies all changes if no key was modified since planning. */
 static void make_txn(struct change_set *c, struct arena *arena)
 {
     size_t n = c->n;
     const struct kv_txn *more = &c->more;
     size_t n_compares = n + c->n_guards, n_ops = 0;
-    struct kv_compare *compares =
-        ARENA_ARRAY(arena, struct kv_compare, n_compares + more->n_compares + 1);
+    struct kv_compare *compares = ARENA_ARRAY(
+        arena, struct kv_compare, n_compares + count_compared_noops(c) + more->n_compares + 1);
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, 2 * n + c->n_ops + more->n_success + 1);
     CHECK(c->n_ops <= CHANGE_EXTRA_MAX && c->n_guards <= CHANGE_GUARDS_MAX);
     for (size_t i = 0; i < n; i++) {
         const struct change *x = &c->items[i];
-        compares[i] = (struct kv_compare){ .key = x->key,
-                                           .target = KV_IF_MOD,
-                                           .result = KV_IF_EQUAL,
-                                           .number = x->before ? x->before->mod_revision : 0 };
+        compares[i] = compare_of(x);
         n_ops += change_append_kv_ops(c, x, arena, ops + n_ops);
     }
     memcpy(compares + n, c->guards, c->n_guards * sizeof(*compares));
+    n_compares += compare_unchanged(c, compares + n_compares);
     memcpy(ops + n_ops, c->ops, c->n_ops * sizeof(*ops));
     n_ops += c->n_ops;
     if (more->n_success) {
