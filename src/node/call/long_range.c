@@ -351,7 +351,7 @@ static void found(struct long_range *x)
 static bool step(struct long_range *x)
 {
     struct node *n = x->call->node;
-    enum err e;
+    enum err e = ERR_OK;
     if (x->parts ? x->found && !may_encode_more(x) : has_to_wait(n))
         return false;
     n->metrics.reading_steps++;
