@@ -209,20 +209,23 @@ module.exports = {
   },
 
   async flags_stay_switched_off_by_a_parent_during_a_review() {
-    await api("PUT", "environments/child", { parent: "default" });
+    // Inheriting the guarded configs that other tests leave in `default` would need approval.
+    await api("PUT", "environments/elder", {});
+    await api("PUT", "environments/child", { parent: "elder" });
     for (const action of ["Publish", "Save as draft"]) {
-      await api("PUT", "flags/parental", { enabled: true });
+      await api("PUT", "flags/parental?environment=elder", { enabled: true });
       const page = await open("#/flag?environment=child&name=parental");
       await page.enter("Owner", "ann");
       await page.hit(/^Review/);
-      await api("PUT", "flags/parental", { enabled: false });
+      await api("PUT", "flags/parental?environment=elder", { enabled: false });
       await page.see("Switched off: everyone gets");
       await page.confirm(action);
       await page.see("The inherited flag has changed.");
       await close(page);
     }
-    await api("DELETE", "flags/parental");
+    await api("DELETE", "flags/parental?environment=elder");
     await api("DELETE", "environments/child");
+    await api("DELETE", "environments/elder");
   },
 
   async flags_keep_a_later_edit_when_a_switch_is_undone() {
