@@ -180,7 +180,7 @@ class TwoHomes(Readable):
         self.assertEqual(us.ask("GET", "secrets/db?version=%d" % first).status, 404)
         self.assertEqual([conflicts(r) for r in (eu, us)], [[], []])
 
-    def test_the_old_home_destroys_a_version_that_only_a_conflict_has(self) -> None:
+    def test_the_old_home_destroys_a_version_that_only_a_conflict_has(self):
         eu, us = self.eu, self.us
         with self.two_homes():
             for path in "own-removed", "own-destroyed":
@@ -191,7 +191,7 @@ class TwoHomes(Readable):
         found = [c for c in conflicts(us, "confman/secret/secret/own-") if not c["deleted"]]
         self.assertEqual(["destroyed" in c["summary"] for c in found], [True] * 3)
 
-    def test_a_recreated_secret_is_restored(self) -> None:
+    def test_a_recreated_secret_is_restored(self):
         eu, us = self.eu, self.us
         put(eu, "anew")
         with self.two_homes():

@@ -61,7 +61,7 @@ class Table(unittest.TestCase):
             self.us.sees(name + "a", "1")
             self.assertEqual(prefix(self.us, name)["home"], "ap")
 
-    def test_conflicts_are_restored_after_a_list_change(self) -> None:
+    def test_conflicts_are_restored_after_a_list_change(self):
         eu, us, ap = self.eu, self.us, self.ap
         eu.cli("region", "share", "lost/", "replicated")
         eventually(lambda: prefix(us, "lost/")["writable"])

@@ -179,7 +179,7 @@ class TargetTest(Retention):
             self.rollback(node, status=400, **body)
 
     @pytest.mark.check
-    def test_time_with_more_keys_than_one_page(self) -> None:
+    def test_time_with_more_keys_than_one_page(self):
         node = self.serve(Node())
         values = {f"k{i}": i for i in range(1001)}
         self.ask(node, "POST", "import?format=json&prefix=app/", values)
