@@ -450,7 +450,8 @@ void standby_tick(struct region *r);
 /* Returns a region that keeps this standby cluster from becoming active, or an empty name. Each
  * other region must first report that it hears from no other cluster acting as our region. */
 struct span standby_find_region_that_blocks_takeover(struct region *r);
-/* True if the report of region `name` is missing, and no other region hears such a cluster. */
+/* True if region `name` has not reported yet, and no other region reports a second cluster that
+ * acts as our region. */
 bool standby_awaits_region(struct region *r, struct span name);
 enum err standby_take_over(struct region *r, struct waiter *t);
 void standby_raise_alarms(struct region *r);
