@@ -10,9 +10,11 @@ from lib.cluster import Cluster
 from lib.etcd_api import pb
 from lib.node import confman_bin, confman_only, wait_until
 from lib.region_secrets import new_shares, put, reads, unseal
-from lib.regions import Federation, Region, eventually
+from lib.regions import PATIENCE, Federation, Region, eventually
 from lib.seal import make_key
 from lib.secret_kit import SecretsCase
+
+IS_LEADER = "etcd_server_is_leader"
 
 
 @confman_only
@@ -82,6 +84,37 @@ class NewKeyFileTest(unittest.TestCase):
                     self.secret(writer, "put", "during", "k=v")
                     self.secret(reader, "get", "during")
         self.secret(b, "get", "before")
+
+
+@confman_only
+@pytest.mark.check
+class SealedLeaderTest(unittest.TestCase):
+    def test_a_rotation_is_reported_as_waiting_until_the_leader_is_unsealed(self) -> None:
+        region, = self.enterContext(Federation(eu=2)).ready()
+        leader = wait_until(lambda: next((m for m in region.members if m.metrics()[IS_LEADER]),
+                                         None), PATIENCE, "a leader is elected")
+        region.door, = (m for m in region.members if m is not leader)
+
+        def at_leader(*words: str) -> str:
+            return subprocess.run([confman_bin(), *words, "--endpoint", leader.endpoint],
+                                  stdin=subprocess.DEVNULL, capture_output=True, text=True).stdout
+
+        secrets = [put(region, "first")]
+        for kind in "seal", "secret":
+            at_leader("seal", "seal")
+            region.cli(kind, "rotate")
+            secrets.append(put(region, "during-" + kind))
+            eventually(lambda: leader.metrics()["confman_secrets_rewrap_waiting"])
+            for status in region.cli("seal", "status"), at_leader("seal", "status"):
+                self.assertIn("not done", status)
+            self.assertIn("key rotations wait", at_leader("doctor"))
+            self.assertTrue(all(reads(region, path) for path in secrets))
+
+            at_leader("seal", "unseal")
+            eventually(lambda: not leader.metrics()["confman_secrets_rewrap_waiting"]
+                       and region.get("seal")["root_keys"] == 1)
+            self.assertTrue(all(reads(region, path) for path in secrets))
+        self.assertEqual(region.get("secrets/first")["key_version"], 2)
 
 
 def local_seal_config(region: Region) -> bytes:

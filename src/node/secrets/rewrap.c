@@ -23,6 +23,7 @@ struct rewrap_pass {
     struct node *n;
     uint8_t root_id[CIPHER_ID]; /* id of the newest root key */
     bool open;                  /* true if unsealed, so that root_id is valid */
+    bool has_old_roots;         /* a root key rotation is unfinished */
     int64_t left;               /* records that this tick may still write */
     size_t bytes;
     /* `stale` counts the key rings encrypted with an older root key. `waiting` counts those plus
@@ -54,10 +55,8 @@ static void each_ring(struct rewrap_pass *p,
                   { SECRET_TRANSIT, SECRET_OF_TRANSIT },
                   { SECRET_MESH, SECRET_OF_MESH } };
     struct node *n = p->n;
-    struct secret_keys roots;
     /* Another home may deliver a ring that a kept root key encrypts. */
-    bool rotated = (seal_read_ring(n, SPAN(SECRET_SEAL), &roots) == ERR_OK && roots.n > 1) ||
-                   key_archive_read(n, SPAN(SECRET_SEAL)).n;
+    bool rotated = p->has_old_roots || key_archive_read(n, SPAN(SECRET_SEAL)).n;
     for (size_t k = 0; k < (rotated ? 3u : 1u); k++) {
         struct span root = span_text(kinds[k].root);
         struct kv_range range = { .key = root, .range_end = kv_prefix_end(root, &n->turn) };
@@ -80,7 +79,9 @@ static void count_ring(struct rewrap_pass *p, const struct ring *r, const struct
 {
     bool stale = is_stale(p, keys), older = r->purpose == SECRET_OF_NAMESPACE && keys->n > 1;
     p->stale += stale;
-    p->waiting += stale || older;
+    /* A sealed member cannot tell which root key encrypts a ring, so it must not report the ring as
+     * done. */
+    p->waiting += stale || older || (!p->open && p->has_old_roots);
     if (older && !p->first.len)
         p->first = r->name;
 }
@@ -88,7 +89,9 @@ static void count_ring(struct rewrap_pass *p, const struct ring *r, const struct
 static void begin_pass(struct rewrap_pass *p, struct node *n)
 {
     uint8_t root[CIPHER_KEY];
+    struct secret_keys roots;
     *p = (struct rewrap_pass){ .n = n, .left = n->params.rewrap_rate };
+    p->has_old_roots = seal_read_ring(n, SPAN(SECRET_SEAL), &roots) == ERR_OK && roots.n > 1;
     p->open = seal_get_root_key(n, NULL, root) == ERR_OK;
     if (p->open)
         cipher_id(root, p->root_id);
@@ -270,8 +273,6 @@ void rewrap_tick(struct node *n)
         buf_reset(&n->state.secrets->rewrap.name);
         return;
     }
-    if (!seal_of(n)->n_keys)
-        return;
     begin_pass(&p, n);
     each_ring(&p, count_ring);
     n->state.secrets->rewrap.waiting = p.waiting;
