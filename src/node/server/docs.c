@@ -105,7 +105,8 @@ static const char *const error_meanings[ERR_COUNT] = {
     [ERR_SEAL_KIND] = ("This member lacks the server parameters for the requested kind of seal. "
                        "Add the parameters, and restart the member."),
     [ERR_QUORUM_UNKNOWN] = ("The write may have been applied, but a majority of regions has not "
-                            "confirmed it. Repeat the write with the same idempotency key."),
+                            "confirmed it. Repeat the write in the same region, with the same "
+                            "idempotency key."),
     [ERR_REGION_MOVING] = "The key's home region is being changed. Try again.",
     [ERR_REGION_HOME] = ("The region is still the home region of a prefix. Choose another home "
                          "region first, with `confman region home PREFIX REGION`."),
