@@ -1036,10 +1036,13 @@ class Clocks(Regions):
             self.set_clock(eu.door, 3600)
             vault(eu, "POST", "auth/approle/role/app/secret-id", {})
             self.set_clock(eu.door, 0)
-            restamp = pool.submit(eu.cli, "region", "restamp")
+            restamp = pool.submit(eu.cli, "region", "restamp", status=1)
             eventually(lambda: restamp.done() or eu.ask("PUT", "keys/r/k", "v").status == 503)
             self.all.proxy.tell("heal")
-            restamp.result()
+            # A restamping home holds revocations back, so it cannot catch up.
+            self.assertIn("cancelled and changed nothing", restamp.result())
+            eventually(lambda: not eu.count("confman/vault/secret-id/"))
+            eu.cli("region", "restamp")
         self.assertEqual(eu.count("confman/vault/secret-id/"), 0)
 
     def test_waiting(self):

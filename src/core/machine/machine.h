@@ -32,7 +32,7 @@
  * guessing. The number is the version of the peer protocol that came with it: a release has one for
  * both. Only tests build others (make DEFINES=...). */
 #ifndef MACHINE_LEVEL
-#define MACHINE_LEVEL 23
+#define MACHINE_LEVEL 24
 #endif
 enum {
     MACHINE_LEVEL_FIRST = 3,       /* of a state that tells none: before there were levels */
@@ -94,6 +94,7 @@ enum {
     MACHINE_LEVEL_LOGINS = 22,    /* a login may carry an auth_password_fingerprint */
     MACHINE_LEVEL_DENYLISTS = 22, /* see region_enable_durable_denylists */
     MACHINE_LEVEL_RESTORES = 23,  /* see region_enable_restore_rules */
+    MACHINE_LEVEL_RESTAMPS = 24,  /* see region_enable_restamp_cancellation */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 

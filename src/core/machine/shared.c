@@ -81,6 +81,7 @@ void machine_enable_region_rules(struct machine *m)
     region_enable_clock_correction(m->region, m->level >= MACHINE_LEVEL_CLOCKS);
     region_enable_durable_denylists(m->region, m->level >= MACHINE_LEVEL_DENYLISTS);
     region_enable_restore_rules(m->region, m->level >= MACHINE_LEVEL_RESTORES);
+    region_enable_restamp_cancellation(m->region, m->level >= MACHINE_LEVEL_RESTAMPS);
 }
 
 enum err shared_keys_validate_request(struct machine *m, struct request *r, enum err err,

@@ -310,6 +310,18 @@ static enum err do_restamp(struct execution *x)
     return ERR_OK;
 }
 
+static enum err do_cancel_restamp(struct execution *x)
+{
+    struct regions *r = x->s->table;
+    if (!x->s->cancels_restamps)
+        return ERR_LEVEL;
+    if (x->c->number != r->version || r->renewing != REGION_END_RESTAMPED ||
+        !region_new_writer_id_is_confirmed(r))
+        return ERR_REGION_PENDING;
+    r->renewing = REGION_END_NONE;
+    return region_table_withdraw_proposal(r);
+}
+
 static enum err do_forked(struct execution *x)
 {
     region_on_history_diverged(x->s, x->c, x->now_ms);
@@ -365,6 +377,7 @@ struct region_command_result region_execute_command(struct region_state *s,
         [REGION_DO_PURGE] = { do_purge, ANYWHERE },
         [REGION_DO_AUTH_GROUPS] = { do_auth_groups, IN_TABLE },
         [REGION_DO_LEFTOVER] = { do_leftover, IN_TABLE },
+        [REGION_DO_CANCEL_RESTAMP] = { do_cancel_restamp, IN_TABLE },
     };
     struct execution x = { s, c, now_ms, arena, REGION_APPLIED };
     uint8_t needs = kinds[c->kind].needs;

@@ -75,6 +75,9 @@ enum region_command_kind {
     /* Deletes an entry left over from an earlier sharing rule of its prefix (reshare.c). number:
      * enum region_space; bytes: the key; flag: from region_value_is_from_stale_backup. */
     REGION_DO_LEFTOVER,
+    /* Cancels a restamp before the switch to a new writer id, and resumes writes. number:
+     * regions_change_counter. Since cluster version 24. */
+    REGION_DO_CANCEL_RESTAMP,
     REGION_DO_KINDS
 };
 

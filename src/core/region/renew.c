@@ -114,11 +114,15 @@ static void propose_origin(struct region_sync *y, const struct bisection *b)
 {
     const struct region_state *s = *y->state;
     struct region_command c = { .kind = REGION_DO_ORIGIN, .number = b->version };
-    if (s->table->renewing == REGION_END_RESTAMPED &&
-        !clock_correction_may_switch_writer_id(y, b->endings, &c.chain))
-        return;
-    if (s->table->renewing == REGION_END_RESTAMPED)
+    if (s->table->renewing == REGION_END_RESTAMPED) {
+        enum restamp_step step = clock_correction_next_step(y, b->endings, &c.chain);
+        if (step == RESTAMP_CANCEL)
+            sync_propose(y, (struct region_command){ .kind = REGION_DO_CANCEL_RESTAMP,
+                                                     .number = b->version });
+        if (step != RESTAMP_SWITCH)
+            return;
         c.origin = y->restamp.hlc;
+    }
     writer_id_encode_final_positions(s, b->endings, sync_get_scratch_buffer(y));
     c.bytes = buf_all(&y->bytes);
     sync_propose(y, c);

@@ -5,7 +5,8 @@
  * 1. The region stops writing. The leader learns the floor: a timestamp that is at least that of
  *    every valid write that the region had seen.
  * 2. The region applies what the others have written so far, so that their remaining writes are
- *    above the floor. A write that loses to one of ours is saved (hidden.c).
+ *    above the floor. A write that loses to one of ours is saved (hidden.c). If the region cannot
+ *    catch up, the restamp is cancelled, because step 3 could override a write that is missing.
  * 3. Our writes are replicated again in their original order, with timestamps just above the floor.
  *    A write that had defeated a later one becomes a conflict instead. */
 #include "core/region/sync_int.h"
@@ -38,6 +39,20 @@ uint64_t region_sync_max_replicated_hlc(const struct region_sync *y)
     return floor;
 }
 
+/* True if we have applied all records that the peer had at `since_ms`. The peer may be catching up
+ * itself. We must not wait for that to end, because the peer may need us as its source, and refuses
+ * a source whose timestamps are ahead. */
+static bool has_records_of(const struct region_sync *y, const struct peer *p, uint32_t group,
+                           int64_t since_ms)
+{
+    const struct peer_group *g = &p->groups[group];
+    if (!g->comparing)
+        return sync_caught_up_with_peer(y, p, group, since_ms);
+    return p->timed && p->state_ms >= since_ms && !g->forked &&
+           sync_peer_has_same_region_table(y, p, group) &&
+           region_has_applied_version_vector(*y->state, group, &g->heads.applied);
+}
+
 /* True if we have applied everything that the other regions had at `since_ms`. */
 static bool is_caught_up(const struct region_sync *y, int64_t since_ms)
 {
@@ -47,7 +62,7 @@ static bool is_caught_up(const struct region_sync *y, int64_t since_ms)
             if (region_self_is_in_replication_group(s, group) &&
                 region_is_in_replication_group(state_table(s), name_of(&y->peers.items[i]->name),
                                                group) &&
-                !sync_caught_up_with_peer(y, y->peers.items[i], group, since_ms))
+                !has_records_of(y, y->peers.items[i], group, since_ms))
                 return false;
     return true;
 }
@@ -60,6 +75,16 @@ static bool is_shared_with_a_peer(const struct region_sync *y, uint32_t group)
                                            group))
             return region_self_is_in_replication_group(s, group);
     return false;
+}
+
+/* True if `origin` is the writer id of a peer that has all of its own records. A peer that is
+ * catching up may have lost some of them. */
+static bool is_intact_writer(const struct region_sync *y, uint32_t group, uint64_t origin)
+{
+    const struct region_table *t = state_table(*y->state);
+    int at = region_find_by_writer_id(t, origin);
+    const struct peer *p = at < 0 ? NULL : sync_peer_find(y, t->regions[at].name);
+    return p && !p->groups[group].comparing;
 }
 
 /* True if region_sync_max_replicated_hlc is at least the timestamp of every record that we have
@@ -77,7 +102,7 @@ static bool floor_is_complete(const struct region_sync *y,
             struct region_record_id dot = applied->items[i];
             if (dot.origin == s->table->origin)
                 dot.number = endings[group].last.number;
-            else if (fresh && region_find_by_writer_id(state_table(s), dot.origin) >= 0)
+            else if (fresh && is_intact_writer(y, group, dot.origin))
                 continue;
             if (dot.number && !is_reported(y, group, dot))
                 return false;
@@ -86,12 +111,12 @@ static bool floor_is_complete(const struct region_sync *y,
     return true;
 }
 
-bool clock_correction_may_switch_writer_id(struct region_sync *y,
-                                           const struct writer_final_position *endings,
-                                           uint64_t *valid_hlc)
+enum restamp_step clock_correction_next_step(struct region_sync *y,
+                                             const struct writer_final_position *endings,
+                                             uint64_t *valid_hlc)
 {
-    /* The wait needs a timeout, because some missing records can arrive only through a later
-     * anti-entropy run. */
+    /* The wait needs a timeout, because some missing records can arrive only through anti-entropy,
+     * which does not run during a restamp. */
     enum { PATIENCE_MS = 10000 };
     const struct region_state *s = *y->state;
     struct restamp *r = &y->restamp;
@@ -107,8 +132,11 @@ bool clock_correction_may_switch_writer_id(struct region_sync *y,
     }
     if (!r->hlc)
         *valid_hlc = s->last_hlc;
-    return (r->hlc && (!s->clock_rules || is_caught_up(y, r->since_ms))) ||
-           y->now_ms - r->since_ms > PATIENCE_MS;
+    if (r->hlc && (!s->clock_rules || is_caught_up(y, r->since_ms)))
+        return RESTAMP_SWITCH;
+    if (y->now_ms - r->since_ms <= PATIENCE_MS)
+        return RESTAMP_WAIT;
+    return s->cancels_restamps ? RESTAMP_CANCEL : RESTAMP_SWITCH;
 }
 
 /* ---- the queue of writes, oldest first ---- */

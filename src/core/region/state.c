@@ -119,6 +119,11 @@ void region_enable_restore_rules(struct region_state *s, bool enabled)
     s->table->restore_rules = enabled;
 }
 
+void region_enable_restamp_cancellation(struct region_state *s, bool enabled)
+{
+    s->cancels_restamps = enabled;
+}
+
 void region_enable_revocation_features(struct region_state *s, bool enabled)
 {
     s->revocation_rules = enabled;

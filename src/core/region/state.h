@@ -79,6 +79,10 @@ void region_enable_durable_denylists(struct region_state *s, bool enabled);
  * (reshare.c), and a restamp survives a change of leader. Call before each region command. */
 void region_enable_restore_rules(struct region_state *s, bool enabled);
 
+/* From cluster version 24 on, a restamp is cancelled if the region cannot catch up with the other
+ * regions (restamp.c). Call before each region command. */
+void region_enable_restamp_cancellation(struct region_state *s, bool enabled);
+
 /* Returns the user whose deletion the last command received through anti-entropy, or an empty span.
  * If the user has been recreated, this is the only sign of the deletion. */
 struct span region_get_user_deleted_by_anti_entropy(const struct region_state *s);

@@ -146,6 +146,7 @@ struct region_state {
     bool conflict_rules;   /* see region_enable_conflict_filtering */
     bool clock_rules;      /* see region_enable_clock_correction */
     bool denylist_rules;   /* see region_enable_durable_denylists */
+    bool cancels_restamps; /* see region_enable_restamp_cancellation */
     int64_t command_ms;    /* the time of the region command that is running, or 0 */
     struct arena out;
     struct buf scratch;

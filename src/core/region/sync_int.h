@@ -202,12 +202,15 @@ void sync_advance_stable_vector(struct region_sync *y, uint32_t group);
 
 /* ---- restamp.c ---- */
 
-/* True once a region that is correcting wrong timestamps may switch to its new writer id. Sets
- * *valid_hlc to the highest timestamp that remains valid. That limit comes from other regions'
- * heartbeats. If they do not arrive in time, all timestamps remain valid. */
-bool clock_correction_may_switch_writer_id(struct region_sync *y,
-                                           const struct writer_final_position *endings,
-                                           uint64_t *valid_hlc);
+enum restamp_step { RESTAMP_WAIT, RESTAMP_SWITCH, RESTAMP_CANCEL };
+
+/* Decides whether a region that is correcting wrong timestamps may switch to its new writer id.
+ * Sets *valid_hlc to the highest timestamp that remains valid. That limit comes from other regions'
+ * heartbeats. If they do not arrive in time, the restamp is cancelled. Before cluster version 24 it
+ * proceeds instead, and all timestamps remain valid. */
+enum restamp_step clock_correction_next_step(struct region_sync *y,
+                                             const struct writer_final_position *endings,
+                                             uint64_t *valid_hlc);
 void clock_correction_enqueue_write(struct region_sync *y, const struct entry *e);
 bool clock_correction_propose_queued_writes(
     struct region_sync *y); /* returns false if no writes were queued */

@@ -175,8 +175,13 @@ static void restamp_wait(struct region *r, struct region_admin_task_run *t)
 {
     const struct regions *table = r->n->machine.regions;
     const struct region_state *s = r->n->machine.region;
-    if (regions_local_writer_id(table) == t->origin || regions_writer_id_change_reason(table)) {
+    if (regions_writer_id_change_reason(table)) {
         region_admin_task_report_blocking_region(r, t);
+    } else if (regions_local_writer_id(table) == t->origin) {
+        EXPLAIN(t, "the restamp was cancelled and changed nothing, because this region has not "
+                   "received all writes of the other regions. Run it again when confman region "
+                   "status shows that this region has caught up");
+        region_admin_task_finish(t, ERR_REGION_JOINING);
     } else if (region_clock_skew_wait_ms(s, region_last_hlc(s),
                                          loop_wall_ms(r->n->loop) + REGION_AHEAD_MS)) {
         EXPLAIN(t, "the writes still have future timestamps, because some region did not report "

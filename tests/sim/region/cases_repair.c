@@ -591,6 +591,64 @@ static void restamp_keeps_writes_under_a_new_leader(void)
     restamp_with_writes_in_transit(true);
 }
 
+/* A cannot receive B's later write during the restamp, either because B's records are delayed or
+ * because only a comparison can deliver them. */
+static void restamp_while_behind(bool records_are_gone)
+{
+    federate(2);
+    world.links[B][A].slow = true;
+    world.sites[A].skew_ms = 3600000;
+    int early = put(A, "r/k"), blocked = put(A, "r/blocked");
+    world.sites[A].skew_ms = 0;
+    int later = put(B, "r/k");
+    run(500);
+    uint64_t origin = regions_local_writer_id(site_table(A));
+    begin_restamp();
+    if (records_are_gone) {
+        site_empty_outbox(B);
+        world.links[B][A].slow = false;
+    }
+    UNTIL(!regions_writer_id_change_reason(site_table(A)));
+    HOLDS(regions_local_writer_id(site_table(A)) == origin);
+    UNTIL(!regions_proposed_table(site_table(B)));
+    world.links[B][A].slow = false;
+    run(5000);
+    begin_restamp();
+    settle();
+    HOLDS(shown(A, "r/k") == later && shown(B, "r/blocked") == blocked);
+    HOLDS(has_conflict(A, early, "concurrent"));
+}
+
+static void restamp_keeps_delayed_writes(void)
+{
+    restamp_while_behind(false);
+}
+
+static void restamp_keeps_writes_that_need_a_comparison(void)
+{
+    restamp_while_behind(true);
+}
+
+/* B can finish catching up only from A, and refuses A as a source until the restamp is done. */
+static void restamp_while_a_region_catches_up(void)
+{
+    federate(2);
+    isolate(A);
+    int first = put(A, "r/first");
+    compare_until_shown(B, "r/first", first);
+    world.sites[A].skew_ms = 3600000;
+    int blocked = put(A, "r/blocked");
+    world.sites[A].skew_ms = 0;
+    site_empty_outbox(A);
+    run(5000);
+    heal();
+    run(5000);
+    HOLDS(region_is_catching_up(site_state(B), 1));
+    begin_restamp();
+    settle();
+    HOLDS(shown(B, "r/first") == first && shown(B, "r/blocked") == blocked);
+}
+
 static uint64_t timestamp_at_b(const char *key)
 {
     return region_get_key_replication_metadata(site_state(B), span_text(key)).hlc;
@@ -736,6 +794,9 @@ const struct directed directed_repair[] = {
     CASE(restamp_keeps_later_writes),
     CASE(restamp_keeps_writes_in_transit),
     CASE(restamp_keeps_writes_under_a_new_leader),
+    CASE(restamp_keeps_delayed_writes),
+    CASE(restamp_keeps_writes_that_need_a_comparison),
+    CASE(restamp_while_a_region_catches_up),
     CASE(restamp_keeps_the_order_of_writes),
     CASE(restamp_survives_a_new_leader),
     CASE(repair_reaches_a_wrong_value),

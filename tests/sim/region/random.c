@@ -171,7 +171,7 @@ static void recover(enum disaster disaster, int victim)
             world.sites[i].skew_ms = 0;
             respond(disaster, victim, i);
         }
-        /* A restamp keeps the future timestamps if the other regions' heartbeats were cut off. */
+        /* A restamp is cancelled if the region could not catch up. */
         if (disaster == RESTAMP && round == 50 && stamps_are_ahead(victim))
             site_command(victim, (struct region_command){ .kind = REGION_DO_RESTAMP });
         run(1000);

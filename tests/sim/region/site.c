@@ -103,9 +103,9 @@ static void fill_outbox(int i)
 static void trace_command(int i, const struct region_command *c, const struct reply *reply)
 {
     static const char *const kinds[REGION_DO_KINDS] = {
-        "",        "change", "word",    "clock",   "record",      "move",    "drain",
-        "restamp", "stable", "reissue", "compare", "entry",       "joined",  "repair",
-        "forked",  "origin", "resume",  "purge",   "auth groups", "leftover"
+        "",        "change", "word",    "clock",   "record",      "move",     "drain",
+        "restamp", "stable", "reissue", "compare", "entry",       "joined",   "repair",
+        "forked",  "origin", "resume",  "purge",   "auth groups", "leftover", "cancel restamp"
     };
     const struct region_table *t = regions_current_table(site_table(i));
     if (c->kind == REGION_DO_CLOCK || c->kind == REGION_DO_RECORD)
