@@ -9,6 +9,8 @@ import subprocess
 import tempfile
 import unittest
 
+import pytest
+
 from lib.node import Node, confman_bin, confman_only, wait_until
 from lib.pipelined import pipelined
 from lib.protocols import Exchange
@@ -162,8 +164,59 @@ class BatchTest(Batches):
                      "batch_not_found")
 
 
+class OverlapTest(Batches):
+    """Imports and rollbacks of the same keys take effect one after the other."""
+
+    def path(self, query="", prefix=""):
+        return "/v1/import?format=json&environment=batch&prefix=" + self.name(prefix) + query
+
+    def at_once(self, files, query):
+        sent = [Exchange(self.node.port, "POST", self.path(query), file, {}, 120) for file in files]
+        self.assertEqual([exchange.read().status for exchange in sent], [200] * len(files))
+        self.assertTrue(self.names() in files, "the result is a mixture of the files")
+
+    def test_replacing_batches(self):
+        files = [{f"{word}{i}": i for i in range(MANY * 2)} for word in "abcd"]
+        self.at_once(files, "&replace=true")
+        states = {batch["state"] for batch in self.call("GET", "/v1/batches").json["items"]}
+        self.assertEqual(states, {"done"})
+
+    def test_merging_batches(self):
+        self.done(self.bring(self.many("old")))
+        halves = [dict(self.many("old"), **dict(list(self.many().items())[i::2])) for i in (0, 1)]
+        self.at_once(halves, "")
+
+    def test_a_small_change_waits_for_a_batch(self):
+        revision = self.done(self.bring(dict(a=1)))["revision"]
+        batch = ("POST", self.path("&wait=false"), self.many("v", MANY * 3))
+        rollback = dict(revision=revision, environment="batch", prefix=self.name(""))
+        for request in (("POST", "/v1/rollback", rollback),
+                        ("POST", self.path("&replace=true"), dict(a=1))):
+            (status, stored), answer = pipelined(self.node, batch, request)
+            self.assertEqual((status, answer[0]), (202, 200), answer)
+            self.assertEqual(self.call("GET", "/v1/batches/%d" % stored["id"]).json["left"], 0)
+            self.assertEqual(self.names(), dict(a=1))
+
+    def test_another_prefix_does_not_wait(self):
+        big = ("POST", self.path("&wait=false", "big/"), self.many("v", MANY * 9))
+        answers = pipelined(self.node, big, ("POST", self.path("", "small/"), dict(a=1)))
+        one = "/v1/batches/%d" % answers[0][1]["id"]
+        wait_until(lambda: self.call("GET", one).json["state"] == "done", 60, "it ends")
+        self.assertLess(answers[1][1]["revision"], self.call("GET", one).json["revision"])
+
+
 @confman_only
 class QuotaTest(unittest.TestCase):
+    @pytest.mark.check
+    def test_a_paused_batch_is_not_awaited_for_ever(self):
+        path = "/v1/import?format=json&replace=true&wait=false"
+        with Node() as node:
+            answers = pipelined(node, ("POST", path, {f"k{i}": i for i in range(MANY * 9)}),
+                                ("POST", "/v3/maintenance/alarm", dict(action=1, alarm=1)),
+                                ("POST", path, {}))
+        self.assertEqual([status for status, _ in answers], [202, 200, 409], answers)
+        self.assertIn("batch 1 changes the same prefix", answers[2][1]["detail"])
+
     def test_a_write_over_the_backend_quota_is_refused_and_audited(self):
         many = {"k%d" % i: "x" * 3000 for i in range(MANY)}
         for method, path, body in (("POST", "/v1/import?format=json", many),

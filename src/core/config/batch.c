@@ -1,7 +1,7 @@
 /* Storage of batches: the head record, the pending steps and the record of completed steps. */
 #include <stdio.h>
 #include "base/check.h"
-#include "core/config/config_int.h"
+#include "core/config/impact.h"
 
 /* Maximum changes per step. A transaction could hold more, but would delay other requests for
  * longer. */
@@ -72,6 +72,7 @@ static bool read_head(const struct kv_version *v, struct arena *arena, struct ba
                            .kind = jdoc_get_text(head, "kind"),
                            .environment = jdoc_get_text(head, "environment"),
                            .prefix = jdoc_get_text(head, "prefix"),
+                           .scope = jdoc_get_text(head, "scope"),
                            .log = jdoc_get_text(head, "change_log"),
                            .why = jdoc_get_text(head, "why"),
                            .changes = jdoc_get_uint(head, "changes", 0),
@@ -121,6 +122,33 @@ int64_t batch_next_id(const struct config_callbacks *world, const struct kv *kv,
     return id;
 }
 
+struct span batch_scope_of_change_set(const struct change_set *c, const struct kv *kv,
+                                      struct arena *arena)
+{
+    struct batch undone;
+    if (c->import)
+        return import_get_target_key_prefix(c, arena);
+    if (c->undoes && batch_find(kv, c->undoes, arena, &undone))
+        return arena_copy(arena, undone.scope);
+    return c->n_scopes == 1 ? c->scopes[0] : SPAN_NONE;
+}
+
+int64_t batch_find_overlapping(const struct change_set *c, const struct kv *kv, int64_t revision,
+                               struct arena *arena)
+{
+    struct span scope = batch_scope_of_change_set(c, kv, arena);
+    struct batch *all = ARENA_ARRAY(arena, struct batch, 2 * BATCHES_KEPT);
+    size_t n = c->dry_run ? 0 : batch_list(kv, 0, 2 * BATCHES_KEPT, arena, all);
+    for (const struct batch *b = all; b < all + n; b++) {
+        /* The undo of a running batch does not wait for it, but is refused by the planner. */
+        bool runs = b->state == BATCH_RUNNING && b->id != c->undoes;
+        bool ended = b->state >= BATCH_DONE && b->head->mod_revision > revision;
+        if ((runs || ended) && (span_starts(scope, b->scope) || span_starts(b->scope, scope)))
+            return b->id;
+    }
+    return 0;
+}
+
 static struct span head_text(const struct batch *b, struct arena *arena)
 {
     struct buf text;
@@ -132,6 +160,7 @@ static struct span head_text(const struct batch *b, struct arena *arena)
     jsonw_put_text_if_set(&w, "kind", b->kind);
     jsonw_put_text_if_set(&w, "environment", b->environment);
     jsonw_put_text_if_set(&w, "prefix", b->prefix);
+    jsonw_put_text_if_set(&w, "scope", b->scope);
     jsonw_put_text_if_set(&w, "change_log", b->log);
     jsonw_put_text_if_set(&w, "why", b->why);
     jsonw_put_number(&w, "changes", b->changes);
@@ -166,6 +195,18 @@ void batch_build_txn_to_store_header(const struct batch *b, struct arena *arena,
     *op = (struct kv_op){ .type = KV_OP_PUT,
                           .put = { .key = key, .value = head_text(b, arena), .type = KV_JSON } };
     build_txn(arena, mod_revision_equals(key, b->head ? b->head->mod_revision : 0), op, 1, out);
+}
+
+void batch_build_txn_to_start(const struct batch *b, const struct kv *kv, struct arena *arena,
+                              struct kv_txn *out)
+{
+    struct kv_range heads = batch_key_range(BATCH_HEAD, 0, arena);
+    struct kv_compare *compares = ARENA_ARRAY(arena, struct kv_compare, 2);
+    batch_build_txn_to_store_header(b, arena, out);
+    compares[0] = out->compares[0];
+    compares[1] = fence_build_range_unchanged_compare(kv, heads.key, heads.range_end);
+    out->compares = compares;
+    out->n_compares = 2;
 }
 
 void batch_build_delete_txn(const struct batch *b, struct arena *arena, struct kv_txn *out)

@@ -557,7 +557,10 @@ void import_convert_to_changes(struct change_set *c, struct arena *arena);
  * to one of the keys is overwritten if that key's step is still pending, and wins otherwise. Each
  * step runs as the requester and is checked against the permissions, schemas and guards in force at
  * that time. A rejected step stops the batch, which then reports the reason and the remaining work.
- * A stopped batch can be resumed or undone. */
+ * A stopped batch can be resumed or undone.
+ *
+ * A batch starts only if no batch with an overlapping scope has run since its planning began.
+ * Otherwise the request waits for that batch and is planned again. */
 
 enum {
     BATCH_CHANGES_MAX = 500000,
@@ -577,6 +580,9 @@ struct batch {
     enum batch_state state;
     struct span kind; /* "import", "rollback" or "undo" */
     struct span environment, prefix, log;
+    /* A prefix of the store keys that the batch was planned from. It is empty, and so covers every
+     * key, if an earlier release wrote the record. */
+    struct span scope;
     struct span why; /* the reason, if the batch is stopped */
     int64_t changes, unchanged;
     int64_t removed; /* deletions among the changes; 0 if an earlier release wrote the record */
@@ -599,6 +605,13 @@ size_t batch_list(const struct kv *kv, int64_t before, size_t limit, struct aren
                   struct batch *out);
 int64_t batch_next_id(const struct config_callbacks *world, const struct kv *kv,
                       struct arena *arena);
+/* Returns the scope (see struct batch) of an import, an undo or the rollback of a prefix. */
+struct span batch_scope_of_change_set(const struct change_set *c, const struct kv *kv,
+                                      struct arena *arena);
+/* Returns the ID of a batch that overlaps the scope of `c`, and that is running or has ended after
+ * `revision`. Returns 0 if there is none, and for a dry run. */
+int64_t batch_find_overlapping(const struct change_set *c, const struct kv *kv, int64_t revision,
+                               struct arena *arena);
 /* Returns the number of changes still to be written. */
 int64_t batch_changes_remaining(const struct kv *kv, int64_t id, struct arena *arena);
 struct span batch_state_name(enum batch_state state);
@@ -607,6 +620,10 @@ struct span batch_state_name(enum batch_state state);
  * record is still b->head, or is absent if b->head is NULL. */
 void batch_build_txn_to_store_header(const struct batch *b, struct arena *arena,
                                      struct kv_txn *out);
+/* Like batch_build_txn_to_store_header, but also fails if any batch's main record is written first,
+ * because that could outdate the result of batch_find_overlapping. */
+void batch_build_txn_to_start(const struct batch *b, const struct kv *kv, struct arena *arena,
+                              struct kv_txn *out);
 /* Builds the transaction that stores the leading items as the batch's next step, and returns how
  * many items it used. The transaction fails if the batch's main record is no longer at
  * `revision`. */

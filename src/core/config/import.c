@@ -4,6 +4,7 @@
 #include "base/format.h"
 #include "core/config/config_int.h"
 #include "core/config/file_value.h"
+#include "core/config/impact.h"
 
 struct importer {
     struct change_set *c;
@@ -276,6 +277,10 @@ enum err change_set_plan_import(struct change_set *c, const struct kv *kv, struc
     if (!m->replace || c->n_faults)
         return ERR_OK;
     struct change_walk all = { .prefixes = { import_get_target_key_prefix(c, arena) }, .n = 1 };
+    /* A key that is created before the commit must be deleted too. */
+    c->guards[0] = fence_build_range_unchanged_compare(kv, all.prefixes[0],
+                                                       kv_prefix_end(all.prefixes[0], arena));
+    c->n_guards = 1;
     struct removal_scan r = { .c = c, .arena = arena, .n = c->n };
     return config_walk_two_key_ranges_in_order(kv, &all, &all, arena, remove_missing, &r);
 }

@@ -3,10 +3,14 @@
  * A thread parses the file. The changes are then compared with the state and validated, a little in
  * each loop iteration. If they fit in one transaction, they are proposed as one. Otherwise they are
  * stored as a batch, which the leader applies (node/config/batches.c), and the response is sent
- * when it has finished. A client that does not want to wait polls the batch instead. */
+ * when it has finished. A client that does not want to wait polls the batch instead.
+ *
+ * A plan is worthless if a batch writes the same keys before it takes effect. A request therefore
+ * waits until no such batch runs, and starts over if one gets ahead of it. */
 #include <stddef.h>
 #include <stdio.h>
 #include "base/check.h"
+#include "base/format.h"
 #include "api/rest/change/transaction.h"
 #include "core/config/share.h"
 #include "node/rest/rest_int.h"
@@ -21,7 +25,7 @@ enum {
     MESSAGE_MAX = 600,
 };
 
-enum phase { PARSING, GATHERING, ARRANGING, VALIDATING, STORING, WAITING };
+enum phase { PARSING, QUEUED, GATHERING, ARRANGING, VALIDATING, STORING, DISCARDING, WAITING };
 
 struct large {
     struct work work;
@@ -39,6 +43,9 @@ struct large {
     struct config_errors faults;
     enum err err;
     const char *detail;
+    int64_t awaited;          /* ID of the batch that a QUEUED request waits for */
+    int64_t progress_ms;      /* when a QUEUED request last saw a batch make progress */
+    int64_t planned_revision; /* the store's revision when planning began */
     struct batch batch;
     int64_t revision; /* Revision of the batch's header record; 0 until it is written. */
     int64_t steps;    /* batch steps stored or in flight */
@@ -136,8 +143,30 @@ static bool finish_job(struct large *x)
     return false;
 }
 
+static int64_t find_overlapping_batch(const struct large *x)
+{
+    return batch_find_overlapping(x->call->rest->change, x->node->machine.kv, x->planned_revision,
+                                  &x->node->turn);
+}
+
+/* Frees x, and runs the request again. */
+static void rerun_request(struct large *x)
+{
+    struct call *call = x->call;
+    call_pop_work_item(call, &x->work);
+    close_large(x);
+    call_resume((struct call_request *)call->work);
+}
+
 static void begin_gather(struct large *x)
 {
+    x->planned_revision = kv_revision(x->node->machine.kv);
+    x->awaited = find_overlapping_batch(x);
+    if (x->awaited) {
+        x->phase = QUEUED;
+        x->progress_ms = loop_now_ms(x->node->loop);
+        return;
+    }
     x->gather = batch_planner_open(x->call->rest->change, &x->arena);
     x->phase = GATHERING;
 }
@@ -190,9 +219,7 @@ static void write_as_one_txn(struct large *x)
     c->given = given;
     c->plan = plan_from_gathered;
     c->gathers = c->large = false;
-    call_pop_work_item(call, &x->work);
-    close_large(x);
-    call_resume((struct call_request *)call->work);
+    rerun_request(x);
 }
 
 static void arrange_done(struct job *job)
@@ -200,7 +227,9 @@ static void arrange_done(struct job *job)
     struct large *x = (struct large *)((char *)job - offsetof(struct large, job));
     if (!finish_job(x))
         return;
-    if (!change_set_exceeds_one_txn(x->call->rest->change))
+    if (find_overlapping_batch(x))
+        rerun_request(x);
+    else if (!change_set_exceeds_one_txn(x->call->rest->change))
         write_as_one_txn(x);
     else
         x->phase = VALIDATING;
@@ -272,6 +301,8 @@ static void validate_some(struct large *x)
         refuse(x, e, NULL);
     } else if (!more && c->dry_run) {
         respond_with_outcome(x, &(struct outcome){ .kind = OUTCOME_PLANNED });
+    } else if (!more && find_overlapping_batch(x)) {
+        rerun_request(x);
     } else if (!more && !exceeds_rate(x) && !deletes_too_much(x)) {
         begin_store(x);
     }
@@ -302,6 +333,7 @@ static void begin_store(struct large *x)
                                .kind = kind,
                                .environment = c->undoes ? SPAN_NONE : c->environment,
                                .prefix = c->import ? c->import->prefix : SPAN_NONE,
+                               .scope = batch_scope_of_change_set(c, n->machine.kv, &x->arena),
                                .log = c->log,
                                .changes = (int64_t)c->n,
                                .unchanged = (int64_t)c->unchanged,
@@ -316,7 +348,7 @@ static void begin_store(struct large *x)
 }
 
 /* Proposes the next chunk of the batch's changes. After the last chunk, proposes the header record
- * that starts the batch. */
+ * that starts the batch, or deletes the batch if its plan is outdated. */
 static bool store(struct large *x)
 {
     struct node *n = x->node;
@@ -332,14 +364,20 @@ static bool store(struct large *x)
     struct batch now;
     if (x->stores)
         return false;
-    if (!batch_find(n->machine.kv, x->batch.id, &n->turn, &now)) {
+    if (!batch_find(n->machine.kv, x->batch.id, &n->turn, &now) ||
+        now.head->mod_revision != x->revision) {
         refuse(x, ERR_CONFLICT, NULL);
         return false;
+    }
+    if (find_overlapping_batch(x)) {
+        x->phase = DISCARDING;
+        batch_build_delete_txn(&now, &n->turn, &txn);
+        return propose(x, &txn);
     }
     x->told = true;
     x->batch.state = BATCH_RUNNING;
     x->batch.head = now.head;
-    batch_build_txn_to_store_header(&x->batch, &n->turn, &txn);
+    batch_build_txn_to_start(&x->batch, n->machine.kv, &n->turn, &txn);
     return propose(x, &txn);
 }
 
@@ -364,6 +402,11 @@ static void on_replied(struct call *call, const struct reply *reply)
     node_request_loop_iteration(x->node);
     if (reply->err != ERR_OK) {
         refuse(x, reply->err, NULL);
+    } else if (x->phase == DISCARDING) {
+        ((struct call_request *)x->work.below)->conflicts++; /* Rate limits count it only once. */
+        rerun_request(x);
+    } else if (!reply->txn.succeeded && x->told) {
+        x->told = false; /* Another batch has changed its state, so `store` must check again. */
     } else if (!reply->txn.succeeded && !x->revision) {
         /* Another batch was created with the same ID, so start over with a new one. */
         begin_store(x);
@@ -418,6 +461,18 @@ static void check_batch_finished(struct large *x)
         rest_respond_change_applied(x->call->rest, n->machine.kv, &reply, &x->call->arena, &a);
         answer(x, &a);
     }
+}
+
+static void on_batches_changed(struct large *x)
+{
+    struct node *n = x->node;
+    struct batch b;
+    x->progress_ms = loop_now_ms(n->loop);
+    if (x->phase == WAITING)
+        check_batch_finished(x);
+    else if (x->phase == QUEUED &&
+             !(batch_find(n->machine.kv, x->awaited, &n->turn, &b) && b.state == BATCH_RUNNING))
+        begin_gather(x);
 }
 
 /* ---- the subsystem ---- */
@@ -478,7 +533,7 @@ void multi_txn_change_begin(struct call *call)
     VEC_PUSH(&n->state.larges->items, &n->alloc, x);
     call_push_work_item(call, &x->work, &large_work);
     n->metrics.larges++;
-    c->n = c->cap = c->n_faults = 0;
+    c->n = c->cap = c->n_faults = c->n_guards = 0;
     node_request_loop_iteration(n);
     if (c->import) {
         buf_span(&x->file, call->http.body);
@@ -545,7 +600,9 @@ static bool advance(struct large *x)
     case STORING:
         return store(x);
     case PARSING:
+    case QUEUED:
     case ARRANGING:
+    case DISCARDING:
     case WAITING:
         break;
     }
@@ -560,9 +617,8 @@ static bool step(struct node *n)
     if (!all->items.n)
         return false;
     for (size_t i = all->items.n; all->changed && i-- > 0;)
-        if (i < all->items.n && all->items.items[i]->phase == WAITING &&
-            !all->items.items[i]->call->ended)
-            check_batch_finished(all->items.items[i]);
+        if (i < all->items.n && !all->items.items[i]->call->ended)
+            on_batches_changed(all->items.items[i]);
     all->changed = false;
     if (all->rest.place)
         return false;
@@ -575,6 +631,23 @@ static bool step(struct node *n)
     if (any)
         throttle_pause_if_busy(n, &all->rest, PAUSE_MS);
     return any;
+}
+
+/* Refuses the requests that wait for a paused batch, as when the store is full. */
+static void tick(struct node *n)
+{
+    struct larges *all = n->state.larges;
+    for (size_t i = all->items.n; i-- > 0;) {
+        struct large *x = i < all->items.n ? all->items.items[i] : NULL;
+        if (x && x->phase == QUEUED && !x->call->ended &&
+            loop_now_ms(n->loop) - x->progress_ms >= REQUEST_TIMEOUT_MS)
+            refuse(x, ERR_CONFLICT,
+                   arena_format(&x->call->arena,
+                                "nothing was written, because batch %lld changes the same prefix "
+                                "and makes no progress; see confman status, and try again when "
+                                "the batch has finished",
+                                (long long)x->awaited));
+    }
 }
 
 /* ---- GET /v1/batches ---- */
@@ -670,4 +743,5 @@ const struct subsystem large_subsystem = { .name = "large",
                                            .stop = stop,
                                            .close = close,
                                            .changed = changed,
-                                           .step = step };
+                                           .step = step,
+                                           .tick = tick };

@@ -44,6 +44,10 @@ static void plan(struct call_request *request)
     n->metrics.changes_repeated += request->conflicts > 0;
     if (rest->change->services)
         n->subsystems.hooks->plan_service_changes(call);
+    /* An import or rollback of any size waits in large.c for a batch that writes the same keys. */
+    if (rest->change->gathers &&
+        batch_find_overlapping(rest->change, n->machine.kv, INT64_MAX, &n->turn))
+        rest->change->large = true;
     rest_prepare_change(rest, n->machine.kv, &call->arena, &a, &writes);
     if (rest->change->large) {
         multi_txn_change_begin(call);
