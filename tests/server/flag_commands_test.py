@@ -145,6 +145,45 @@ class FlagCommandsTest(ServerTest):
                 {"or": [{"if": [WHO, "on", False]}, "", "off"]}, {"$ref": "not-yet"})):
             self.assertEqual(self.put("v", f"good{i}", flag(rule)).status, 201, rule)
 
+    def test_rules_that_can_never_be_evaluated(self):
+        for condition, cause in (
+                ({"fractional": [["on", 99.5], ["off", 0.5]]}, "weights must be integers"),
+                ({"fractional": [WHO, [WHO, 0.5]]}, "weights must be integers"),
+                ({"fractional": [["on", "50"], ["off", 50]]}, "not a number"),
+                ({"fractional": [WHO, ["on", 0], ["off", 0]]}, "above 0"),
+                ({"fractional": [["on", 2**31 - 1], ["off", 1]]}, "add up"),
+                ({"fractional": [[], ["on"]]}, "is empty"),
+                ({"sem_ver": [WHO, "==", "1.0.0"]}, "the operator"),
+                ({"sem_ver": [WHO, ">", "1.x"]}, "semantic version"),
+                ({"sem_ver": [WHO, "1.0.0"]}, "three arguments"),
+                ({"ends_with": [WHO, ["a", "b"]]}, "both strings"),
+                ({"==": [WHO]}, "too few"), ({"and": WHO}, "must be a list")):
+            rule = {"if": [condition, "on"]}
+            for answer, place in ((self.put("never", "f", flag(rule)), "/targeting/if/0/"),
+                                  (self.share("never", {"r": rule}), "/$evaluators/r/if/0/")):
+                self.assertIn(answer.status, (400, 422), condition)
+                self.assertIn(place + next(iter(condition)), answer.json["detail"])
+                self.assertIn(cause, answer.json["detail"])
+        for i, definition in enumerate((
+                flag({"fractional": [["on", 99.5], ["off", 0.5]]}, bucketing="growthbook2"),
+                flag({"fractional": [["on", WHO], ["off", 0]]}), flag({"fractional": [["on"]]}),
+                flag({"fractional": [["on", {"$ref": "share"}], ["off", 0]]}),
+                flag({"if": [{"sem_ver": [WHO, "^", "v1.2"]}, "on"]}),
+                flag({"if": [{"try": [{"starts_with": [WHO, 1]}, False]}, "on"]}))):
+            self.assertEqual(self.put("never", f"good{i}", definition).status, 201, definition)
+
+    def test_stored_flag_with_decimal_weights(self):
+        split = {"fractional": [["on", 99.5], ["off", 0.5]]}
+        stored = flag({"if": [{"!": WHO}, "on", split]})
+        self.cli("put", "confman/flag/decimal/f", json.dumps(stored))
+        self.assertRegex(self.cli("flag", "eval", "f", "-e", "decimal"), "^true\t")
+        self.assertEqual(self.put("decimal", "f", dict(stored, kill=True)).status, 200)
+        self.assertRegex(self.cli("flag", "eval", "f", "-e", "decimal"), "^false\t")
+        self.cli("flag", "rollback", "v1", "f", "-e", "decimal")
+        self.cli("flag", "disable", "f", "-e", "decimal")
+        self.assertIn("weights must be integers",
+                      self.cli("flag", "enable", "f", "-e", "decimal", status=1))
+
     def test_every_way_of_writing(self):
         bad = flag({"if": [WHO, "onn"]})
         self.put("w", "f", flag({}))

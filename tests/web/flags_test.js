@@ -274,7 +274,12 @@ module.exports = {
 
   async flags_report_a_split_that_evaluation_ignores() {
     const targeting = { fractional: Object.entries({ on: 99.5, off: 0.5 }) };
-    const page = await opened("decimal", { ...ON_OFF, targeting });
+    // The flag API refuses such a split, but an earlier release or a raw write may have stored it.
+    await api("POST", "../v3/kv/put", {
+      key: btoa("confman/flag/default/decimal"),
+      value: btoa(JSON.stringify({ ...ON_OFF, targeting })),
+    });
+    const page = await open("#/flag?environment=default&name=decimal");
     assert.strictEqual(await variant("decimal", { targetingKey: "a" }), "off");
     await page.see("weights are not integers");
     await page.enter("Percentage", "99.5");

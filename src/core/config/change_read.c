@@ -64,9 +64,14 @@ const char *flagset_validation_error(struct span text, struct arena *arena)
     if (!rules || rules->type != FVAL_OBJECT)
         return "must be {\"$evaluators\": {name: rule}}";
     struct shared_rules *shared = shared_rules_open(rules, arena);
-    for (uint32_t i = 0; i < rules->n; i++)
-        if (rule_compile(&rules->members[i].value, shared, arena, &rule, why) != ERR_OK)
+    for (uint32_t i = 0; i < rules->n; i++) {
+        const struct fval_member *m = &rules->members[i];
+        if (rule_compile(&m->value, shared, arena, &rule, why) != ERR_OK)
             return why;
+        /* Any flag may use a shared rule, so the rule must work with the default hash. */
+        if (rule_validate(&m->value, BUCKET_FLAGD2, arena, why) != ERR_OK)
+            return arena_format(arena, "/$evaluators/%.*s%s", SPAN_ARG(m->name), why);
+    }
     return NULL;
 }
 

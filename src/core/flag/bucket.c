@@ -164,6 +164,36 @@ static bool entry_of(const struct fval *v, bool whole, struct fval *variant, dou
     return !whole || *weight > INT32_MAX || *weight <= (double)(int64_t)*weight;
 }
 
+const char *fractional_validation_error(const struct rule *rule, enum flag_bucketing bucketing)
+{
+    double total = 0, weight;
+    bool computed = false;
+    for (uint32_t i = 0; i < rule->n; i++) {
+        const struct rule *entry = &rule->args[i];
+        bool is_list = entry->value.type == FVAL_LIST && entry->n == entry->value.n;
+        if (is_list && !entry->n)
+            return "an entry is empty; write [variant, weight]";
+        if (is_list ? entry->n > 1 && !rule_is_literal(&entry->args[1]) : !rule_is_literal(entry)) {
+            computed |= is_list || i > 0 || rule->n == 1;
+            continue;
+        }
+        if (!is_list || entry->n == 1) {
+            total += is_list || i > 0; /* A first argument that is no list is the value to hash. */
+            continue;
+        }
+        struct fval variant, pair[] = { entry->args[0].value, entry->args[1].value };
+        struct fval list = { .type = FVAL_LIST, .n = 2, .items = pair };
+        if (!entry_of(&list, is_flagds(bucketing), &variant, &weight))
+            return pair[1].type != FVAL_NUMBER
+                       ? "a weight is not a number"
+                       : "weights must be integers; for 99.5% and 0.5%, write 995 and 5";
+        total += weight;
+    }
+    if (total > INT32_MAX)
+        return "the weights add up to more than 2147483647; use smaller ones";
+    return total > 0 || computed ? NULL : "no variant has a weight above 0";
+}
+
 /* A value of any type but a list or none, in the run's scratch. */
 static bool encode(struct run *r, const struct fval *v, struct span *out)
 {

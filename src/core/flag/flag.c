@@ -368,13 +368,31 @@ enum err flag_compile(struct span name, struct span json, struct shared_rules *s
     return e;
 }
 
+static enum err validate_targeting(struct span json, enum flag_bucketing bucketing,
+                                   struct arena *arena, char *why)
+{
+    struct fval def;
+    struct arena values;
+    char reason[FLAG_WHY_MAX];
+    arena_open(&values, arena->alloc);
+    enum err e = fval_read(json, &values, &def, reason);
+    if (e == ERR_OK)
+        e = rule_validate(fval_find(&def, SPAN("targeting")), bucketing, &values, reason);
+    if (e != ERR_OK)
+        snprintf(why, FLAG_WHY_MAX, "/targeting%.*s", FLAG_WHY_MAX - 16, reason);
+    arena_close(&values);
+    return e;
+}
+
 enum err flag_validate(struct span name, struct span json, struct arena *arena, char *why)
 {
     const struct flag *flag;
     enum err e = flag_compile(name, json, NULL, arena, &flag, why);
     /* Older releases stored such flags, and switching a flag off writes its definition again. */
-    if (e != ERR_OK || !flag->tolerated || flag->disabled || flag->killed)
+    if (e != ERR_OK || flag->disabled || flag->killed)
         return e;
+    if (!flag->tolerated)
+        return flag->rule ? validate_targeting(json, flag->bucketing, arena, why) : ERR_OK;
     snprintf(why, FLAG_WHY_MAX, "%s", flag->tolerated);
     return ERR_FLAG_INVALID;
 }

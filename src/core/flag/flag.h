@@ -92,6 +92,12 @@ long shared_rules_find(const struct shared_rules *shared, struct span name);
 enum err rule_compile(const struct fval *json, struct shared_rules *shared, struct arena *arena,
                       const struct rule **out, char *why) MUST_CHECK;
 
+/* Validates a rule that is about to be written. Unlike rule_compile, which must accept what earlier
+ * releases stored, it refuses an operation that fails whatever the context is. It does not follow
+ * a $ref. Errors are those of rule_compile. */
+enum err rule_validate(const struct fval *json, enum flag_bucketing bucketing, struct arena *arena,
+                       char *why) MUST_CHECK;
+
 /* False: the rule failed, and *out is its error: {"type": ...} or what it threw. For tests and
  * playgrounds; scratch has FLAG_SCRATCH_BYTES and must outlive *out. */
 bool rule_run(const struct rule *rule, const struct fval *data, void *scratch, struct fval *out);
@@ -116,7 +122,7 @@ struct flag; /* compiled; lives in the arena it was given */
 enum err flag_compile(struct span name, struct span json, struct shared_rules *shared,
                       struct arena *arena, const struct flag **out, char *why) MUST_CHECK;
 /* Validates a definition that is about to be written. Unlike flag_compile, which must accept what
- * earlier releases stored, it refuses dates such as February 30. */
+ * earlier releases stored, it refuses dates such as February 30 and what rule_validate refuses. */
 enum err flag_validate(struct span name, struct span json, struct arena *arena,
                        char *why) MUST_CHECK;
 

@@ -43,6 +43,16 @@ struct rule {
     struct fval value;
 };
 
+/* True if the rule is a constant other than null. While shared rules are unknown, a $ref is
+ * compiled as null, so null may stand for any value. */
+static inline bool rule_is_literal(const struct rule *r)
+{
+    return !r->op && !r->dynamic && r->value.type != FVAL_NULL;
+}
+/* These return why the operation fails whatever the context is, or NULL. */
+const char *fractional_validation_error(const struct rule *rule, enum flag_bucketing bucketing);
+const char *sem_ver_validation_error(const struct rule *rule);
+
 struct operator
 {
     const char *name;

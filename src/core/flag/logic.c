@@ -18,6 +18,8 @@ struct compiling {
     const char *reason; /* of the error, without its place */
     size_t rules;
     int deepest;
+    bool validates;                /* see rule_validate */
+    enum flag_bucketing bucketing; /* only if `validates` is set */
 };
 
 enum { RULES_MAX = FLAG_VALUES_MAX };
@@ -188,6 +190,35 @@ static bool invalid(struct run *r, const struct rule *rule, const struct frame *
 
 static const struct operator invalid_arguments = { "", 0, NULL, invalid };
 
+/* Returns why the operation fails whatever the context is, or NULL. */
+static const char *validation_error(const struct rule *r, enum flag_bucketing bucketing)
+{
+    if (!r->op || r->dynamic)
+        return NULL;
+    if (r->op == &invalid_arguments)
+        return "the arguments must be a list";
+    if (r->n < r->op->min)
+        return "the operation has too few arguments";
+    if (r->op->lazy == op_fractional)
+        return fractional_validation_error(r, bucketing);
+    if (r->op->eager == op_sem_ver)
+        return sem_ver_validation_error(r);
+    if (r->op->eager != op_starts_with && r->op->eager != op_ends_with)
+        return NULL;
+    bool strings = r->n == 2;
+    for (uint32_t i = 0; i < r->n; i++)
+        strings &= !rule_is_literal(&r->args[i]) || r->args[i].value.type == FVAL_TEXT;
+    return strings ? NULL : "needs two arguments, both strings";
+}
+
+/* Inside "try", a rule has said what a failure means. Imported flags rely on that. */
+static bool is_inside_try(const struct place *p)
+{
+    while (p && !span_is(p->name, "try"))
+        p = p->up;
+    return p != NULL;
+}
+
 static enum err compile_operation(struct compiling *c, const struct fval_member *m,
                                   const struct place *p, int depth, struct rule *out)
 {
@@ -224,9 +255,12 @@ static enum err compile(struct compiling *c, const struct fval *v, const struct 
         c->deepest = depth;
     if (v->type == FVAL_LIST)
         return compile_list(c, v, p, depth + 1, out);
-    if (v->type == FVAL_OBJECT && v->n == 1)
-        return compile_operation(c, &v->members[0], p, depth + 1, out);
-    return ERR_OK;
+    if (v->type != FVAL_OBJECT || v->n != 1)
+        return ERR_OK;
+    struct place here = { p, v->members[0].name, 0 };
+    enum err e = compile_operation(c, &v->members[0], p, depth + 1, out);
+    const char *error = e == ERR_OK && c->validates ? validation_error(out, c->bucketing) : NULL;
+    return error && !is_inside_try(p) ? refuse(c, &here, error) : e;
 }
 
 enum err rule_compile(const struct fval *json, struct shared_rules *shared, struct arena *arena,
@@ -236,6 +270,14 @@ enum err rule_compile(const struct fval *json, struct shared_rules *shared, stru
     struct rule *rule = ARENA_NEW(arena, struct rule);
     *out = rule;
     return compile(&c, json, NULL, 0, rule);
+}
+
+enum err rule_validate(const struct fval *json, enum flag_bucketing bucketing, struct arena *arena,
+                       char *why)
+{
+    struct compiling c = { .arena = arena, .why = why, .validates = true, .bucketing = bucketing };
+    struct rule rule;
+    return compile(&c, json, NULL, 0, &rule);
 }
 
 /* ---- running ---- */

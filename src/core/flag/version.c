@@ -145,6 +145,24 @@ EAGER(sem_ver)
     return true;
 }
 
+const char *sem_ver_validation_error(const struct rule *rule)
+{
+    struct version version;
+    struct fval unused;
+    if (rule->n != 3)
+        return "needs three arguments: a version, an operator and a version";
+    struct span op = fval_span(&rule->args[1].value);
+    if (rule_is_literal(&rule->args[1]) && !apply_operator(0, op, &unused) && !span_is(op, "^") &&
+        !span_is(op, "~"))
+        return "the operator must be =, !=, <, <=, >, >=, ^ or ~";
+    for (uint32_t i = 0; i < 3; i += 2) {
+        const struct fval *v = &rule->args[i].value;
+        if (v->type == FVAL_TEXT && !read_version(without_v(fval_span(v)), false, &version))
+            return "a version is not a semantic version such as 1.2.3";
+    }
+    return NULL;
+}
+
 /* ---- version comparison of other flag systems ---- */
 
 /* GrowthBook compares versions as strings. It splits at dots and dashes, left-pads numbers with
