@@ -2,6 +2,8 @@
 import contextlib
 import itertools
 import os
+import socket
+import struct
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -11,6 +13,8 @@ import pytest
 from lib.cluster import Cluster, Member
 from lib.discovery import SECONDS, Request, b64
 from lib.node import free_port, wait_until
+from lib.pipelined import encode, read_answer
+from lib.protocols import Exchange
 
 pytestmark = pytest.mark.check
 Write = Callable[[Member], None]
@@ -88,6 +92,49 @@ def test_uncontended_writes_take_no_turn(cluster: Cluster) -> None:
     for member in cluster.members.values():
         reference(member)
     assert cluster.leader().metrics()["confman_write_turns_total"] == before
+
+
+@pytest.mark.parametrize("path, body", [
+    ("config/url", {"value": "${host}"}), ("config/url/{}", {"value": "${host}"}),
+    ("environments/same", {"parent": "default"})])
+def test_many_writers_at_one_member_all_commit(cluster: Cluster, path: str, body: object) -> None:
+    """There are more writers than a write has attempts."""
+    port = cluster.followers()[0].port
+    sent = [Exchange(port, "PUT", "/v1/" + path.format(i), body, {}, SECONDS) for i in range(300)]
+    assert {exchange.read().status for exchange in sent} <= {200, 201}
+
+
+def test_of_many_conditional_writers_one_commits(cluster: Cluster) -> None:
+    port = cluster.followers()[0].port
+    with writing(reference, cluster.leader()):
+        sent = [Exchange(port, "PUT", "/v1/config/once", {"value": "${host}"},
+                         {"If-None-Match": "*"}, SECONDS) for _ in range(30)]
+        assert sorted(exchange.read().status for exchange in sent) == [201] + [412] * 29
+
+
+def test_of_concurrent_replacing_imports_one_remains(cluster: Cluster) -> None:
+    slow = cluster.followers()[0]
+    cluster.delay([slow.number], 15)
+    sent = [Exchange(slow.port, "POST", "/v1/import?format=json&prefix=file/&replace=true",
+                     {f"k{i}": i}, {}, SECONDS) for i in range(8)]
+    assert {exchange.read().status for exchange in sent} == {200}
+    assert len(Request(slow.port, "GET", "/v1/export?format=json&prefix=file/").result()[1]) == 1
+
+
+def test_a_waiting_write_survives_a_half_close_but_not_a_reset(cluster: Cluster) -> None:
+    slow = cluster.followers()[0]
+    cluster.delay([slow.number], 280)
+    with socket.create_connection(("127.0.0.1", slow.port), SECONDS) as link:
+        link.sendall(encode("PUT", "/v1/config/reset", {"value": 1}))
+        slow.metrics()  # Once it has answered, the member has also read the write.
+        link.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    with socket.create_connection(("127.0.0.1", slow.port), SECONDS) as link:
+        link.sendall(encode("PUT", "/v1/config/half-closed", {"value": 1}))
+        link.shutdown(socket.SHUT_WR)
+        with link.makefile("rb") as stream:
+            assert read_answer(stream)[0] == 201
+    cluster.delay([slow.number], 15)
+    assert Request(slow.port, "GET", "/v1/config/reset").result()[0] == 404
 
 
 @pytest.mark.parametrize("rival, write", [

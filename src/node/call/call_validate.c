@@ -250,24 +250,70 @@ enum err call_check_raw_write(struct call *call, const struct request *r,
     return e;
 }
 
-bool call_retry_if_stale(struct call *call, const struct reply *reply)
+/* Plans and validates a REST write again. Returns false if it has answered the call. */
+static bool plan_again(struct call *call)
 {
     struct node *n = call->node;
     struct rest_call *rest = call->rest;
     const char *detail;
-    if (!rest || !rest_again(rest, n->machine.kv, reply))
-        return false;
     n->metrics.checks_again++;
-    enum err e = call_begin_retry(call, ++rest->tries) ? ERR_OK : ERR_TOO_MANY_REQUESTS;
-    if (e == ERR_OK)
-        e = rest_plan_store_request(rest, n->machine.kv, &call->arena, &detail);
+    enum err e = rest_plan_store_request(rest, n->machine.kv, &call->arena, &detail);
     if (e == ERR_OK)
         e = login_set_request_author(call, &rest->request);
     if (e == ERR_OK)
         e = request_check(&rest->request, &n->turn);
     if (e != ERR_OK)
         call_end(call, e);
-    else if (call_validate_write(call))
+    return e == ERR_OK && call_validate_write(call);
+}
+
+static void run_retry(struct call_request *request)
+{
+    if (plan_again(request->call))
+        call_commit(request, &request->call->rest->request);
+}
+
+static bool is_stale(struct call_request *request, const struct reply *reply)
+{
+    return rest_again(request->call->rest, request->call->node->machine.kv, reply);
+}
+
+static void on_retry_committed(struct call_request *request, const struct reply *reply)
+{
+    call_detach_request(request);
+    call_answer(request->call, reply);
+}
+
+static void on_retry_refused(struct call_request *request, enum err e)
+{
+    call_detach_request(request);
+    call_fail(request->call, e);
+}
+
+bool call_retry_if_stale(struct call *call, const struct reply *reply)
+{
+    static const struct call_ops ops = { .run = run_retry,
+                                         .is_conflict = is_stale,
+                                         .committed = on_retry_committed,
+                                         .refused = on_retry_refused };
+    struct rest_call *rest = call->rest;
+    if (!rest || reply->err != ERR_OK || reply->type != REQUEST_TXN || reply->txn.succeeded)
+        return false;
+    /* These writes conflict with others of their kind, so they need the pipeline's retry queue. The
+     * rest would only be slowed down by it, because they can all succeed in one round. */
+    bool queues = machine_puts_fence(&rest->request) || rest->route == ROUTE_ENVIRONMENT;
+    if (!rest_again(rest, call->node->machine.kv, reply))
+        return false;
+    if (!call_begin_retry(call, ++rest->tries)) {
+        call_end(call, ERR_TOO_MANY_REQUESTS);
+    } else if (queues) {
+        struct call_request *request = ARENA_NEW(&call->arena, struct call_request);
+        *request = (struct call_request){
+            .ops = &ops, .consistency = CALL_LOCAL, .unmetered = true, .conflicts = rest->tries
+        };
+        call_submit(call, request);
+    } else if (plan_again(call)) {
         call_propose(call, &rest->request);
+    }
     return true;
 }

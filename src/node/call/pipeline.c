@@ -380,8 +380,10 @@ void call_commit(struct call_request *request, const struct request *r)
         write.auth_revision = request->auth_revision;
     if (r->auth_revision != REQUEST_BY_NODE || (request->user.len && !request->keeps_author))
         write.author = request->user;
+    /* All writes that put the fence key conflict with each other, so they share one queue. */
     if (r->type == REQUEST_TXN && r->txn.n_compares && !request->queue_next)
-        request->queue = hash_bytes(r->txn.compares[0].key, 0);
+        request->queue =
+            hash_bytes(machine_puts_fence(r) ? keys_prefix(KEYS_FENCE) : r->txn.compares[0].key, 0);
     enum err e = check_write(call->node, &write);
     if (e == ERR_OK)
         e = machine_permits(&call->node->machine, &write);
@@ -438,7 +440,8 @@ static void on_reply(struct call *call, const struct reply *reply)
     request->stage = CALL_RUNNING;
     if (reply->err != ERR_OK) {
         call_refuse(request, reply->err);
-    } else if (reply->type == REQUEST_TXN && !reply->txn.succeeded) {
+    } else if (reply->type == REQUEST_TXN && !reply->txn.succeeded &&
+               (!request->ops->is_conflict || request->ops->is_conflict(request, reply))) {
         call->audited = false;
         retry(request);
     } else {

@@ -96,6 +96,9 @@ struct call_ops {
     /* Called when the write was applied and its compares succeeded. Like the `run` callback, it
      * must then answer the call, refuse it, commit another write or wait. */
     void (*committed)(struct call_request *request, const struct reply *reply);
+    /* For a transaction that also has compares of the client. Returns false if those are the reason
+     * why it failed; `committed` then gets the reply, and the request does not run again. */
+    bool (*is_conflict)(struct call_request *request, const struct reply *reply);
     /* Encodes the error response when any pipeline step refuses the request. If NULL, call_end
      * sends the protocol's default error response. */
     void (*refused)(struct call_request *request, enum err e);
