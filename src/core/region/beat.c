@@ -12,9 +12,9 @@ bool sync_can_serve_catch_up(const struct region_state *s, uint32_t group)
         return false;
     if (regions_local_region_is_joining_group(s->table, group))
         return g->applied.n > 0;
-    /* After sharing a prefix, do not serve anti-entropy until we have replicated the keys that
-     * already existed there. Anti-entropy sends a key's history only if the key has a replicated
-     * version. */
+    /* If we have just shared a prefix, do not serve anti-entropy until its existing keys have been
+     * replicated. Until then those keys have no replicated version, so anti-entropy would not send
+     * their history. */
     for (size_t i = 0; i < t->n_rules; i++)
         if (t->rules[i].group == group && region_must_send_initial_sync(s->table, &t->rules[i]))
             return false;
@@ -162,10 +162,10 @@ static bool record_is_unverified(const struct region_sync *y, uint32_t group, ui
            !sync_lookup_history_hash(y, group, origin, number, &chain);
 }
 
-/* True if a peer's copy of the records of the writer `origin`, which ends at `tail`, may differ
- * from ours. Normally that means that the cumulative hashes differ. For our own records, we also
- * assume a fork if we have lost the hash to compare, because no other region could detect that our
- * disk was rolled back. renew.c calls that case BRANCH_UNKNOWN. */
+/* True if the peer's records from the writer `origin` may differ from ours. `tail` is the last such
+ * record that the peer has. The usual sign is a different chain hash. If the records are our own
+ * and we no longer have the hash to compare, a fork is assumed too, because only this region can
+ * detect a rollback of its own disk (BRANCH_UNKNOWN in renew.c). */
 static bool may_have_forked(const struct region_sync *y, uint32_t group, uint64_t origin,
                             struct history_position tail)
 {
@@ -220,8 +220,9 @@ static void receive_group_heads(struct region_sync *y, struct peer *p, struct de
         region_vector_set(&g->wrote, y->alloc, p->origin, wrote);
         g->copying_origin = is_copying(*y->state, p, group) ? p->origin : 0;
     }
-    /* The peer may have been rolled back, in which case its earlier positions are no longer
-     * valid. */
+    /* Forget the peer's earlier progress reports if it is running anti-entropy, has forked, or now
+     * reports fewer records than before. Its disk may have been rolled back, so it may no longer
+     * have what it reported. */
     if (g->comparing || g->forked || !region_vector_dominates(&g->heads.applied, &g->counted)) {
         g->counted_epoch = g->counted.n = 0;
         buf_reset(&g->waiting);

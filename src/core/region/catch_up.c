@@ -5,7 +5,8 @@
 /* How long to delay anti-entropy, so that the streams can deliver the missing records or a source
  * region appears that has all of our records. */
 enum { SOURCE_WAIT_MS = 3000 };
-/* How long to wait for a region with newer data, which may first need a new writer id. */
+/* How long a region that must catch up waits for a better source, when the available one has
+ * outdated data. The better source may be busy switching to a new writer id. */
 enum { NEWER_SOURCE_WAIT_MS = 15000 };
 
 void region_sync_schedule_repair(struct region_sync *y, struct span region)
@@ -60,8 +61,9 @@ static bool is_usable_source(const struct region_sync *y, const struct peer *p, 
     return sync_peer_has_same_region_table(y, p, group) && (g->source || p->trusted) && !g->forked;
 }
 
-/* True if a comparison with `source` would leave us without records that all regions once had. The
- * source was then restored too, and another region has newer data. */
+/* True if `source` is too outdated to catch up from: both it and this region lack a record that,
+ * according to a recent heartbeat, all regions once had. That means that `source` was restored from
+ * a backup too, and that another region has newer data. */
 static bool is_outdated_source(const struct region_sync *y, const struct peer_group *source,
                                uint32_t group)
 {
@@ -91,9 +93,9 @@ static int source_score(const struct region_sync *y, const struct peer_group *g,
         bool outdated = is_outdated_source(y, g, group);
         if (outdated && y->now_ms - y->needy_ms[group] < NEWER_SOURCE_WAIT_MS)
             return 0;
-        /* If we have discarded writes, prefer a source that has every record applied here. A
-         * discarded write may have overwritten any earlier value, which we then need to get
-         * back. */
+        /* If some of our writes were discarded (`voids`), we need back the values that they
+         * overwrote. Those can come from any record, so prefer a source that has all the records
+         * that we have. */
         bool covers = region_vector_dominates(&g->heads.applied, &s->groups[group].applied);
         return covers || waited || !s->groups[group].voids
                    ? 1 + 4 * covers + 2 * !outdated + !g->comparing

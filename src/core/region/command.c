@@ -85,10 +85,10 @@ static enum err check_keys_of_prefix(struct region_state *s, const struct region
     return c->prefix.len && region_prefix_has_leases(s, c->prefix) ? ERR_REGION_LEASE : ERR_OK;
 }
 
-/* Keeps the change `c` from adding regions to a replication group that some prefix used under its
- * previous sharing rule. While that prefix is copied to its new group, the old group's regions
- * answer reads for it, but an added region would lack the keys. Setting `force` moves the prefix of
- * `c` to another group instead. */
+/* Prevents the table change `c` from adding regions to a replication group that some prefix is
+ * moving out of. The regions of that group still answer reads for the moving prefix, and a newly
+ * added region would not have its keys. With `force` set, `c` moves its own prefix to a different
+ * group instead of extending this one. */
 static void protect_previous_groups(const struct region_state *s, struct region_change *c)
 {
     if (region_has_copy_recovery(s) && region_change_extends_previous_group(state_table(s), c))
@@ -113,7 +113,7 @@ static enum err apply_table_change(struct execution *x, const struct regions_cal
         return ERR_REGION_PENDING; /* the region table changed after the proposal */
     if (c.kind == REGION_CHANGE_FOUND)
         c.prefix = REGION_OWN_RULE;
-    if (c.kind == REGION_CHANGE_RENEW) /* here, `force` enables hand_over_copies (table_change.c) */
+    if (c.kind == REGION_CHANGE_RENEW) /* `force` hands our unfinished prefix copies to a peer */
         c.force = region_has_copy_recovery(x->s);
     protect_previous_groups(x->s, &c);
     enum err err = check_keys_of_prefix(x->s, &c);
@@ -145,15 +145,18 @@ static enum err do_table(struct execution *x)
     if (epoch != state_table(s)->epoch || origin != s->table->origin)
         writer_id_on_region_table_change(
             s, s->recovery_rules ? before : (struct state_before_table_change){ 0 });
-    /* A backup may predate the region's current writer id or its rejoin. That is no fork, because
-     * the restored cluster has written nothing. */
+    /* This cluster was restored from a backup, so record the restore as the reason why it needs a
+     * new writer id. If the backup predates the region's current id or its rejoin, the new table
+     * looks like evidence of a fork. But there is no fork, because the restored cluster has written
+     * nothing. */
     if (s->table->restore_rules && (new_cluster || before.restored) &&
         s->table->renewing != REGION_END_RESTORED &&
         region_self_is_in_replication_group(s, AUTH_GROUP))
         region_table_freeze_writes(s->table, REGION_END_RESTORED, around.now_ms);
     if (cut != state_table(s)->cut) {
-        /* Skip the check for our own change. It takes effect at once only in a sole region, which
-         * confirms nothing. */
+        /* Check whether a disk rollback made us forget that we confirmed this rule change. Our own
+         * proposal is exempt: it takes effect immediately only if there is no other region, and
+         * then it was never confirmed. */
         if (x->c->kind != REGION_DO_CHANGE)
             region_detect_forgotten_rule_change(s, confirmed, x->now_ms);
         region_move_crdt_parts_to_new_group(s);

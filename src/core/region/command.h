@@ -9,14 +9,14 @@
 /* Stored in the log: append, never renumber. Each comment lists the fields of struct region_command
  * that the kind uses; the other fields are 0. */
 enum region_command_kind {
-    /* node/replication proposes the kinds from here to REGION_DO_RESTAMP. CHANGE, GOSSIP and CLOCK
-     * also use the fields `cluster` and `proof`. */
+    /* The commands from here to REGION_DO_RESTAMP are proposed by node/replication. The first three
+     * also carry the cluster id and the seal key's fingerprint (`cluster`, `proof`). */
     /* Changes the region table. bytes: from region_change_encode; chain: for REGION_CHANGE_SWITCH,
      * the table version on which the leader based the change. */
     REGION_DO_CHANGE = 1,
-    /* Applies another region's gossip about the region table. bytes: the message; flag: adopt the
-     * sender's table after a split brain; number: from
-     * region_sync_find_possibly_diverged_groups. */
+    /* Applies another region's gossip about the region table. `bytes` is the message. `flag` says
+     * to adopt the sender's table after a split brain. `number` is a bit mask of the groups whose
+     * history may have forked (region_sync_find_possibly_diverged_groups). */
     REGION_DO_GOSSIP,
     /* Sets the clock that timestamps replicated writes to the leader's time, which the command
      * carries. */
@@ -43,9 +43,10 @@ enum region_command_kind {
      * bytes: the last record that the source region has of each writer.
      */
     REGION_DO_COMPARE,
-    /* Merges an entry of `group` received by anti-entropy. chain: the comparison's id; bytes: the
-     * entry; number: 1 if it removes a value that must be kept as a conflict; flag: from
-     * region_value_is_from_stale_backup. */
+    /* Merges an entry of `group` received by anti-entropy. `chain` is the comparison's id, and
+     * `bytes` the entry. `number` is 1 if the entry removes a local value that must be kept as a
+     * conflict. `flag` says that the local value is an outdated one from a backup, so replacing it
+     * is no conflict. */
     REGION_DO_ENTRY,
     /* Ends an anti-entropy comparison of `group`. chain: the comparison's id; number: how many
      * entries it merged. */
@@ -61,10 +62,11 @@ enum region_command_kind {
      * the peer's last record; flag: the peer's cumulative hash of those records differs.
      */
     REGION_DO_FORKED,
-    /* Switches this region to a new writer id. number: regions_change_counter. bytes: the last
-     * records written under the old id, and the records that may exist on both sides of a fork.
-     * chain: after REGION_DO_RESTAMP, the highest timestamp that remains valid.
-     * origin: the restamp's floor, or 0. */
+    /* Switches this region to a new writer id. `number` is regions_change_counter. `bytes` says
+     * where the old id's stream ends in each group, and which records may exist on both sides of a
+     * fork. Two more fields are used when timestamps from a wrong clock are corrected (restamp.c):
+     * `chain` is the highest timestamp that remains valid, and `origin` is the timestamp above
+     * which the corrected ones start, or 0. */
     REGION_DO_ORIGIN,
     /* Resumes writes after the switch to a new writer id, which is in `origin`. */
     REGION_DO_RESUME,

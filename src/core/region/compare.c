@@ -120,7 +120,7 @@ void anti_entropy_start(struct region_sync *y, struct peer *p, uint32_t group, b
     map_open(&c->lacked, y->alloc);
     sync_begin_peer_exchange(y, p);
     replication_positions_encode(*y->state, group, !p, sync_get_scratch_buffer(y));
-    if (!p) { /* no other region is in the group: only remove discarded entries */
+    if (!p) { /* we are alone in the group, so just remove our discarded entries */
         propose(y, REGION_DO_COMPARE, 0, buf_all(&y->bytes));
         c->phase = BEGUN;
         return;
@@ -230,9 +230,10 @@ static bool visit_stray(void *context, struct span key, const struct kv_version 
     return true;
 }
 
-/* Stores as conflicts the unreplicated local keys below a shared prefix. They can exist if this
- * region missed the table change that shared the prefix, and the other phases do not see them.
- * Below cluster version 18 the keys themselves are not deleted. */
+/* Finds keys that were written locally under a shared prefix and never replicated, and stores them
+ * as conflicts. Such keys exist if this region missed the table change that shared the prefix. They
+ * need their own step, because the rest of anti-entropy sees only replicated entries. From cluster
+ * version 18 on, the keys are also deleted. */
 static enum progress step_save_strays(struct region_sync *y, struct comparison *c)
 {
     enum { STEP_KEYS = 1024 };
@@ -330,10 +331,9 @@ static bool needs_command(const struct region_state *s, const struct comparison 
                       : !entry_is_in_vector(e, &s->groups[c->group].applied);
 }
 
-/* Call before merging the source region's entry `theirs`. If our entry for the key is a discarded
- * write, looks up the value that the write overwrote. If that value is newer than `theirs`,
- * proposes a command that restores it. `theirs` then loses to the restored value, and becomes a
- * conflict unless we had seen `theirs` before. */
+/* Undoes a discarded local write before the source region's entry `theirs` is merged. If the value
+ * that the discarded write overwrote is newer than `theirs`, this proposes to restore that value.
+ * `theirs` then loses to it, and becomes a conflict unless we had already seen `theirs`. */
 static void restore_hidden_winner(struct region_sync *y, const struct entry *theirs)
 {
     const struct region_state *s = *y->state;
@@ -426,8 +426,8 @@ static enum progress step_receive_lacks(struct region_sync *y, struct comparison
 }
 
 /* Returns the replacement for `e`, a local entry that the source region lacks. Normally that is an
- * empty entry, which removes the key. But if `e` is a discarded write, the value that it overwrote
- * is restored. The exception is a value that the source once had and has since deleted. */
+ * empty entry, which removes the key. If `e` is a discarded write, it is the value that `e`
+ * overwrote, unless the source has since deleted that value. */
 static struct entry replacement_entry(struct region_sync *y, const struct entry *e)
 {
     const struct comparison *c = y->comparison;

@@ -53,10 +53,9 @@ static bool nothing_lost(const struct entry *lost, const struct entry *won)
            span_equal(lost->value, won->value);
 }
 
-/* `lost` is a deletion whose record was discarded. Returns true if the deleted key may come back,
- * although it is absent now. If the anti-entropy source lacks some of our records, one of them may
- * restore the value later. If this region has left the group, it cannot know whether the other
- * regions still have the key. */
+/* True if a key that the discarded deletion `lost` removed may reappear later. That can happen in
+ * two ways. This region has left the group, so the others may still have the key. Or the
+ * anti-entropy source lacks some records that we have, and one of those may write the key again. */
 static bool deletion_may_be_undone(const struct region_state *s, uint32_t group,
                                    const struct entry *lost)
 {
@@ -109,10 +108,10 @@ static struct span conflict_key(const struct entry *stored, const struct entry *
                              lost->number, hash);
 }
 
-/* Builds the entry that records a conflict between `lost` and `won`. The region with the writer id
- * `winner` is shown as the winner. `stored` is the losing write in its stored form, and determines
- * the conflict's id. It equals `lost`, except that for a CRDT `lost` has been converted to a client
- * operation. */
+/* Builds the entry that records a conflict between `lost` and `won`. `winner` is the writer id to
+ * show as the winner. The conflict's id is computed from `stored`, the losing write as it was
+ * stored. `stored` and `lost` differ only for a CRDT, where `lost` is the equivalent client
+ * operation, such as {"add": 5}. */
 static struct entry make_conflict(const struct region_state *s, uint32_t group,
                                   const struct entry *stored, const struct entry *lost,
                                   const struct entry *won, uint64_t winner, const char *why,
@@ -182,8 +181,9 @@ static void erase_from_conflict(struct region_state *s, const struct kv_version 
     CHECK(err == ERR_OK);
 }
 
-/* The losing write `lost` may have destroyed a secret's version that exists only in earlier
- * conflicts. Erases it there now, because the revocation marker does not last. */
+/* If the losing write `lost` destroyed versions of a secret, erases those versions from the
+ * conflicts that were stored earlier for that secret. This cannot wait, because the revocation
+ * marker that records the destruction is eventually dropped. */
 static void erase_from_earlier_conflicts(struct region_state *s, const struct entry *lost)
 {
     enum { PAGE = 1000, HASH_DIGITS = 16 };
@@ -221,8 +221,9 @@ static void add(struct region_state *s, uint32_t group, const struct entry *lost
         (lost->space == REGION_PART &&
          !crdt_rewrite_losing_part_as_client_op(s, &write, won, may_exist)))
         return;
-    /* Several regions can have had different local values for this key, and each value needs its
-     * own conflict id. */
+    /* The losing value was local to this region before its prefix was shared. Other regions may
+     * lose local values for the same key, so add our writer id and the write's time to keep the
+     * conflict ids distinct. */
     if ((!why || !lost->hlc) && region_key_was_local_before_sharing(s, lost)) {
         why = "local";
         write.hlc = region_hlc(lost->time_ms);
@@ -230,9 +231,10 @@ static void add(struct region_state *s, uint32_t group, const struct entry *lost
         write.number = 0;
     }
     arena_open_small(&arena, s->alloc);
-    /* Erase a secret's destroyed versions before storing it as a conflict. Skip this if the
-     * conflict results from enforcing a revocation. The enforcing write has also marked as revoked
-     * the versions that the conflict must preserve, so they would be erased too. */
+    /* A conflict must not keep the data of a secret's destroyed versions, so erase them. The
+     * exception is a conflict that arose from enforcing a revocation. That enforcement leaves
+     * revocation markers for versions that the conflict must keep, and erasing would remove those
+     * too. */
     if (!revoked)
         revocation_erase_destroyed_versions(s, &write, &arena);
     struct entry conflict = make_conflict(s, group, lost, &write, won, winner, why, &arena);

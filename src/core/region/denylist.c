@@ -28,8 +28,8 @@ bool region_lost_denylist_value_revokes_more(struct span lost, struct span curre
 bool denylist_must_keep_local_entry(const struct region_state *s, const struct entry *here,
                                     const struct entry *theirs)
 {
-    /* Pass 0 as the current time, so that expired denylist entries are kept too. Only the home
-     * region deletes them, after checking its clock. */
+    /* Passing 0 as the current time makes every denylist entry count as unexpired, so none is
+     * dropped here. Only the home region may delete expired entries, after checking its clock. */
     return s->denylist_rules && here->fate == FATE_REVIEW && here->space == REGION_KEY &&
            region_is_denylist_key(here->key) &&
            region_lost_denylist_value_revokes_more(here->value, theirs->value, 0);

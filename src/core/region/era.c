@@ -9,14 +9,15 @@
 
 enum {
     ERA_RANKS = REGIONS_MAX,
-    /* A prefix is moved to a higher range of version numbers (era.h) by recording extra takeovers
-     * of its home. One command records at most this many. */
+    /* The most takeovers that one command records. A home region records extra takeovers of its own
+     * prefix to reach a higher range of version numbers (era.h). */
     ERA_TAKEOVERS_MAX = 1000,
     ERA_MAX = 90000000, /* keeps versions below 2^53, so that they are exact in JavaScript */
 };
 
-/* Returns the name under which the prefix's forced moves are recorded: the prefix plus a NUL byte.
- * A prefix of the maximum length is returned unchanged, so all its moves count as forced. */
+/* Returns the name of the dummy prefix under which forced moves of `prefix` are recorded: `prefix`
+ * plus a NUL byte. If there is no room for that byte, returns `prefix` itself, with the effect that
+ * every move of its home counts as forced. */
 static struct span marker_name(struct span prefix, uint8_t bytes[REGION_PREFIX_MAX])
 {
     if (prefix.len >= REGION_PREFIX_MAX)
@@ -54,9 +55,9 @@ static uint64_t count_takeovers(const struct regions *r, struct span name)
     return n;
 }
 
-/* Returns the rank of a name among the names of all present and former regions. Unlike a table
- * index, the rank is the same on both sides of a split brain in which the sides have removed each
- * other. */
+/* Returns the position of `name` in the sorted list of all present and former region names. If the
+ * two sides of a split brain have removed each other, they still compute the same position, whereas
+ * their table indexes would differ. */
 static uint64_t rank_of(const struct region_table *t, struct span name)
 {
     uint64_t rank = 0;
@@ -138,9 +139,9 @@ static bool may_have_lost_writes(const struct region_table *t, struct span name,
     return false;
 }
 
-/* It is enough to turn on separate version ranges (eras) for the prefix. If they are already on,
- * the prefix is already in a new era. That is because the data loss retired a writer id, which
- * raised the region table's version, and the era is computed from that version. */
+/* Calling start_eras is enough to get an unused range of version numbers, even if the prefix
+ * already uses ranges and the call does nothing. The range is computed from the region table's
+ * version, and that version rose when the data loss retired a writer id. */
 void failover_epoch_bump_after_data_loss(struct region_state *s,
                                          const struct region_prefix_rule *rule,
                                          struct span earlier_home, int64_t now_ms)
@@ -155,9 +156,9 @@ void failover_epoch_bump_after_data_loss(struct region_state *s,
         start_eras(s, rule, now_ms);
 }
 
-/* Gives `e` a version number from the current range (era), which neither branch of the fork has
- * used. The range is new because the switch to a new writer id raised the region table's version,
- * from which the era is computed. */
+/* The current range of version numbers (era.h) is unused on both sides of the fork, so `e` can take
+ * a number from it. The range is computed from the region table's version, which rose when this
+ * region switched to a new writer id. */
 void region_assign_new_version_to_diverged_write(struct region_state *s, struct entry *e,
                                                  int64_t now_ms)
 {
@@ -203,9 +204,9 @@ struct saved_failover_epoch failover_epoch_save_for_rule_change(const struct reg
 }
 
 /* Keeps a prefix's version numbers rising after its sharing rule was replaced. The range of version
- * numbers (era.h) depends on the count of home takeovers, and a new rule resets that count to 0. So
- * the region that shares the prefix restores the count by recording `carry.takeovers` takeovers, in
- * the same command that allows it to write. These are ordinary takeovers, so regions on older
+ * numbers (era.h) depends on how often the prefix's home was taken over, and a new rule resets that
+ * count to 0. To restore the count, the region that shares the prefix records `carry.takeovers`
+ * dummy takeovers before its first write. They look like real takeovers, so regions on older
  * releases apply them too. */
 void failover_epoch_restore_saved(struct region_state *s, struct saved_failover_epoch carry,
                                   int64_t now_ms)
@@ -236,10 +237,11 @@ static bool note_version(void *context, struct span key, const struct kv_version
     return true;
 }
 
-/* Scans the prefix for its highest version number, and records home takeovers until the current
- * version range (era) lies above it. Otherwise two home regions could both increment such a version
- * and produce the same number. The scan is needed because the takeover count, which determines the
- * era, is forgotten while a prefix has no home region. */
+/* Moves the prefix to a range of version numbers (era.h) above every version that its keys already
+ * have. Otherwise two home regions could both increment such a version and produce the same number.
+ * The range depends on the count of home takeovers, which is lost while a prefix has no home
+ * region. So this scans for the highest version, and records dummy takeovers until the range is
+ * above it. */
 void failover_epoch_bump_past_key_versions(struct region_state *s,
                                            const struct region_prefix_rule *rule, int64_t now_ms)
 {
@@ -270,8 +272,8 @@ void failover_epoch_bump_for_new_prefixes(struct region_state *s, int64_t now_ms
             regions_get_key_failover_epoch(r, rule->prefix) ||
             !span_equal(regions_get_home_region_status(r, rule).region, regions_local_name(r)))
             continue;
-        /* Treat this as a forced move: this region replaces a removed home region, which may still
-         * be writing. */
+        /* If `heir` equals `founder`, this region took the prefix over from a failed region. That
+         * region may still be writing, so treat the takeover as a forced move. */
         if (span_equal(rule->heir, rule->founder))
             start_eras(s, rule, now_ms);
         failover_epoch_bump_past_key_versions(s, rule, now_ms);

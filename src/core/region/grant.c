@@ -55,8 +55,9 @@ static bool keeps(struct walk *w, uint64_t id)
     return !revoked;
 }
 
-/* Follows the recorded password changes that start from `hash`, and returns the final password
- * hash. */
+/* Returns the password hash that the user must have after revocations. If `hash` was revoked by a
+ * password change, the result is the new hash from that change, or from a later one if that was
+ * revoked too. */
 static struct span walk_password(struct walk *w, struct span hash)
 {
     uint64_t id = grant_id(PASSWORD, hash, SPAN_NONE);
@@ -474,9 +475,10 @@ struct span region_conflict_value_to_restore(const struct region_state *s,
         erase_versions(&e, kv_value(now), false, arena);
     if (!s || !winning_secret_was_removed(s, c, revision))
         return e.value;
-    /* The secret has been removed. If the conflict was recorded first, the user who removed the
-     * secret could have reviewed it, so erase all versions. Otherwise erase only the versions that
-     * the removed secret had, and keep those that exist only in the losing write. */
+    /* The secret has since been removed, so restoring the conflict must not bring its data back. If
+     * the conflict already existed at the removal, the user could have seen it, so the removal
+     * covers all its versions. Otherwise it covers only the versions that the removed secret
+     * had. */
     find_removal(s->kv, c->key, removal);
     if (c->recorded_ms && !region_conflict_postdates_secret_removal(s, c, revision))
         erase_versions(&e, c->value, true, arena);

@@ -38,9 +38,9 @@ bool keyring_save_keys_of_losing_write(struct region_state *s, const struct entr
     return loss.only_keys;
 }
 
-/* Saves the old transit key as a conflict, in case another region has encrypted data with the
- * destroyed versions. We cannot check whether it has, because encryption requests are not
- * replicated. */
+/* If `next` destroys versions of a transit key during a possible split brain, saves the old key as
+ * a conflict. The other home region may have encrypted data with those versions. We cannot tell,
+ * because encryption requests are not replicated. */
 void keyring_save_conflict_if_keys_destroyed(struct region_state *s, const struct entry *here,
                                              const struct entry *next)
 {

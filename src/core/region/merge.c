@@ -77,7 +77,9 @@ static bool heads_acceptable(const struct region_state *s, uint32_t group,
 
 /* ---- beginning and ending a comparison ---- */
 
-/* True if anti_entropy_find_overwritten_value may still need old versions from the store. */
+/* True if an anti-entropy run is unfinished in some group, or discarded writes have not been
+ * replaced yet. Old versions in the store may then be needed to undo writes
+ * (anti_entropy_find_overwritten_value). */
 static bool has_unsettled_group(const struct region_state *s)
 {
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
@@ -152,8 +154,9 @@ enum err anti_entropy_finish_merge(struct region_state *s, const struct region_c
         row->chain = h->applied.chain;
         region_vector_copy(&row->seen, s->alloc, &h->seen);
     }
-    /* Adopt the source's vector of the records that all regions have. The source has dropped the
-     * tombstones of those records, so we did not receive them. */
+    /* Take over the source's stable vector (the records that all regions have). The source has
+     * already dropped the tombstones of those records, so the data that we copied lacks them
+     * too. */
     region_advance_stable_vector(s, c->group, &heads.stable);
     anti_entropy_abort_merge(s, c->group);
     regions_mark_local_region_joined(s->table, c->group);
@@ -245,9 +248,10 @@ static void merge(struct region_state *s, uint32_t group, const struct entry *th
     } else if (here.fate) {
         replace(s, group, &here, theirs, false);
     } else if (!here.there) {
-        /* We have neither a value nor a tombstone for the key. Store the source's write if it is
-         * new to us. If we applied it earlier, the key must have been deleted since. It then stays
-         * deleted, unless our deletion was discarded after a fork (`gave_up`). */
+        /* We have neither a value nor a tombstone for the key. If we have never applied the
+         * source's write, store it. If we have, the key was deleted here afterwards and must stay
+         * deleted. The exception is a deletion that was itself discarded after a fork
+         * (`gave_up`). */
         bool gave_up =
             g->voids && !theirs->past && region_vector_dominates(&g->theirs, &g->applied);
         if (!known_here || gave_up)

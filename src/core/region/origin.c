@@ -41,9 +41,9 @@ static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin,
     s->rewinds++;
 }
 
-/* True if the new region table has retired `e`, the writer id that this region was using until now.
- * After a disk rollback, we may have kept writing under that id without knowing. False for a region
- * restored from a backup, because it stops writing at once. */
+/* True if this region may have kept writing under the writer id `e` without knowing that the other
+ * regions had retired it, which happens after a disk rollback. It does not happen after a restore
+ * from a backup, because a restored region stops writing at once. */
 static bool wrote_unaware(const struct region_state *s, const struct region_retired_writer *e,
                           struct state_before_table_change before)
 {
@@ -150,8 +150,8 @@ void writer_id_on_region_table_change(struct region_state *s,
     for (size_t i = 0, n = s->rows.n; i < n; i++)
         if (!s->rows.items[i].fate)
             reconcile_row_with_table(s, s->rows.items[i], before);
-    /* FATE_REISSUE marks discarded writes that this region meant to replicate again. If the new
-     * table has interrupted that work by retiring our writer id, report the remaining writes as
+    /* Rows marked FATE_REISSUE hold discarded writes that this region was going to replicate again.
+     * If the new table has cancelled that by retiring our writer id, report the remaining writes as
      * conflicts instead. */
     for (struct row *row = s->rows.items; row < s->rows.items + s->rows.n; row++)
         if (row->fate == FATE_REISSUE && !s->table->reissuing) {
@@ -215,10 +215,10 @@ static bool endings_read(struct span bytes, struct writer_final_position *ending
     return decoder_consumed_all_input(&in);
 }
 
-/* After a fork, it can be uncertain whether some of our discarded records are also in the surviving
- * history. Marks those records to become conflicts instead of being replicated again. Other regions
- * may have applied such a write, deleted the key and dropped the tombstone, so repeating it would
- * bring the key back. */
+/* Handles our discarded records that may or may not also be in the history that survived the fork.
+ * They become conflicts, instead of being replicated again. Repeating such a write could bring back
+ * a deleted key: other regions may have applied the write, deleted the key, and dropped the
+ * tombstone. */
 static void review_uncertain_records(struct region_state *s, uint64_t origin,
                                      const struct writer_final_position *endings)
 {

@@ -146,9 +146,9 @@ void revocation_list_child_objects(const struct region_state *s, struct revocati
     }
 }
 
-/* Disabling a mount puts the key KEYS_DISABLED_STORE, but so does a tool that copies or restores
- * all keys. Such a copy must not cause deletions, so also require that none of the mount's keys
- * remain. */
+/* A write of the key KEYS_DISABLED_STORE usually means that a mount was disabled, but a tool that
+ * copies or restores all keys writes it too. To tell the two apart, also check that none of the
+ * mount's keys remain. Otherwise a restore would delete the mount's keys. */
 bool revocation_did_write_disable_mount(const struct region_state *s, const struct entry *e,
                                         struct arena *arena, struct revocation_parent *out)
 {

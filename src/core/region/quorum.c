@@ -5,7 +5,8 @@
 
 enum {
     SILENT_MS = 3000, /* a region that is silent for longer is not expected to vote */
-    /* Maximum wait for more votes after a majority; 100 ms covers clock drift. */
+    /* The longest wait for the remaining regions' votes once a majority has voted (see quorum.h).
+     * The extra 100 ms allow for clock drift. */
     LINGER_MAX_MS = REGION_FRESH_MS + 100,
 };
 
@@ -227,8 +228,9 @@ static struct tally tally(struct region_quorum *q, int64_t now_ms)
 
 /* ---- before the request runs ---- */
 
-/* True if this region became the home of a prefix by a record that `v` does not include. Until a
- * region has that record, it may accept or confirm writes of the old home region. */
+/* True if the version vector `v` lacks a record in which this region took over as the home of a
+ * prefix. A region without that record may still accept or confirm writes from the old home
+ * region. */
 static bool lacks_takeover(const struct region_state *s, uint32_t group,
                            const struct region_vector *v)
 {
@@ -343,8 +345,8 @@ void region_quorum_on_request_executed(struct region_quorum *q, bool whole, int6
 {
     const struct region_state *s = *q->y->state;
     CHECK(q->phase == RUNS);
-    /* Fail if our version vector may not describe the data that the request saw, for example while
-     * a checkpoint is loading. */
+    /* The next round uses our version vector to describe the data that the request saw. Fail if the
+     * two may not match, for example because a checkpoint is being loaded. */
     if (!whole || !may_vote(s, q->group))
         q->phase = FAILED;
     else if (q->early && !region_find_revision_by_request_id(s, q->request))

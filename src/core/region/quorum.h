@@ -76,9 +76,9 @@ bool region_quorum_request_ran_without_catch_up(const struct region_quorum *q);
 void region_quorum_on_vote(struct region_quorum *q, struct span from, uint64_t id,
                            struct span heads);
 
-/* Checks this region's takeovers as the home of prefixes in the group. Returns true once it has
- * every GLOBAL_QUORUM write that the previous home regions have acknowledged, or can still
- * acknowledge. */
+/* For a region that has taken over as the home of prefixes in the group: true once it has every
+ * GLOBAL_QUORUM write that the previous home regions have acknowledged, and they can acknowledge no
+ * more. */
 bool region_has_all_quorum_writes_of_old_home(struct region_sync *y, uint32_t group);
 
 /* True if a write of this request may have been discarded and stored as a conflict. That happens if

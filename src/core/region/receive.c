@@ -4,11 +4,11 @@
 #include "core/region/reshare.h"
 #include "core/region/state_int.h"
 
-/* True if the record `r` must not be applied yet, because it contains a revocation and this home
- * region is correcting the timestamps of its writes (restamp.c). The region cannot enforce
- * revocations meanwhile. Also, its corrected writes would wrongly appear to have been made with
- * knowledge of the revocation. Anti-entropy delivers the revocation after the correction
- * instead. */
+/* True if the record `r` contains a revocation and arrives while this home region is correcting the
+ * timestamps of its writes (restamp.c). Such a record must not be applied, for two reasons. The
+ * region cannot write during the correction, so it cannot enforce the revocation. And the corrected
+ * writes would look as if they had been made after seeing the revocation. Anti-entropy delivers the
+ * revocation later instead. */
 static bool must_follow_restamp(const struct region_state *s, const struct region_record *r)
 {
     if (!s->table->renewing || !span_equal(region_get_key_placement(s->table, REGION_OWN_RULE).home,
@@ -75,8 +75,8 @@ enum region_admission region_admit_remote_record_to_raft_log(const struct region
         return REGION_WAIT;
     if (region_clock_skew_wait_ms(s, a->record->hlc, a->wall_ms))
         return REGION_WAIT_CLOCK;
-    /* Earlier records are in the Raft log but not applied yet, so a gap or hash mismatch against
-     * the applied state proves nothing. Check only that this record's dependencies have been
+    /* Some earlier records are in the Raft log but not applied yet. A gap or hash mismatch against
+     * the applied state is then expected, so check only that this record's dependencies have been
      * proposed. */
     if (a->proposed)
         return deps_proposed(s, a) ? REGION_PROPOSE : REGION_WAIT;
@@ -126,8 +126,9 @@ static void receive_entry(struct region_state *s, uint32_t group, const struct e
         return;
     }
     anti_entropy_save_losing_write_for_abort(s, group, &here, op);
-    /* Losing to the local entry `here` is not always a conflict. Anti-entropy may have copied
-     * `here` from a region that had already applied `op`, so `here` may simply be a later write. */
+    /* `op` is older than the local entry `here`, but that is a conflict only if the two were
+     * concurrent. They need not be if anti-entropy copied `here` from a region that had already
+     * applied `op`. */
     bool came_ahead = !entry_is_in_vector(&here, &s->groups[group].applied) &&
                       op->number <= region_find_writer_state(s, group, op->origin)->ahead.number;
     if (order < 0 && !came_ahead)

@@ -138,9 +138,9 @@ struct region_record {
     /* Dependencies: the items of the writer's version vector that have changed since its previous
      * record. */
     struct region_vector deps;
-    /* True if the writing region was in the middle of anti-entropy, and so had only some of the
-     * writes that it was copying. `deps` then covers every record that it may have read, and
-     * `applied` only those that it certainly had. */
+    /* True if the record was written during anti-entropy, when its region had copied only part of
+     * the missing writes. `deps` then lists every record that the writer may have seen, and
+     * `applied` lists those that it certainly had. */
     bool ahead;
     struct region_vector applied;
     int64_t time_ms; /* wall-clock time shown to users */
@@ -331,9 +331,9 @@ struct span region_conflict_value_to_restore(const struct region_state *s,
                                              const struct region_conflict *c, int64_t revision,
                                              struct arena *arena);
 
-/* True if the secret was removed before the conflict `c` was recorded, but the removal reached this
- * region only afterwards. The caller should save the result in c->after_removal, because compaction
- * drops the tombstone from which it is computed. */
+/* True if another region had already removed the secret when the conflict `c` was recorded, but
+ * this region did not know yet. The answer depends on a tombstone that compaction drops, so the
+ * caller should save it in c->after_removal. */
 bool region_conflict_postdates_secret_removal(const struct region_state *s,
                                               const struct region_conflict *c, int64_t revision);
 

@@ -126,7 +126,7 @@ bool region_rereplication_step(struct region_sync *y)
     if (move.kind == REGION_MOVE_OPEN && y->status.doubtful_copy_epoch != state_table(s)->epoch &&
         region_copy_is_doubtful(s, rule)) {
         y->status.doubtful_copy_epoch = state_table(s)->epoch;
-        return true; /* the alarm is stored before the next step */
+        return true; /* pause, so that the node can report the possible data loss first */
     }
     if (move.kind == REGION_MOVE_TAKE && region_is_catching_up(s, group))
         return false;

@@ -68,9 +68,9 @@ static bool end_is_verified(const struct region_sync *y, const struct region_ret
     uint64_t chain;
     if (e->last <= region_vector_get(region_stable_version_vector(s, e->group), e->origin))
         return true;
-    /* We lack the last records of this retired writer id. That is harmless if the id is another
-     * region's. If it is our own, we might still write different records with the same numbers
-     * before the new region table takes effect here. */
+    /* We lack the last records of this retired writer id. If the id is another region's, they will
+     * simply arrive later. If it is our own, we could write different records under the same
+     * numbers before we adopt the new region table, so our history counts as unverified. */
     if (e->last > region_vector_get(region_applied_version_vector(s, e->group), e->origin))
         return e->origin != s->table->origin;
     return sync_lookup_history_hash(y, e->group, e->origin, e->last, &chain) && chain == e->chain;
@@ -186,9 +186,10 @@ static bool ask_next_region(struct region_sync *y, struct bisection *b, size_t f
     return false;
 }
 
-/* Starts the search for the record at which this region's own history forked, in one group. If
- * another region has a different copy of our records, its copy wins and ours is discarded. That way
- * we can replicate the discarded writes again, which no other region could do. */
+/* Starts the binary search for the record at which this region's own history forked, in one group.
+ * If another region has a different version of our records, its version is kept and ours is
+ * discarded. That order loses less: we can replicate our discarded writes again, whereas no region
+ * can repeat another region's writes. */
 static void begin_group(struct region_sync *y, struct bisection *b)
 {
     const struct regions *t = (*y->state)->table;
@@ -216,10 +217,10 @@ static void end_group(struct region_sync *y, struct bisection *b)
     struct writer_final_position *e = &b->endings[b->group];
     e->common = (struct history_position){ b->common, e->last.chain };
     e->uncertain = b->high > b->common ? b->high : 0;
-    /* After a fork, discarded users, roles and credentials are not replicated again (reissue.c), so
-     * the group must stay flagged as having discarded entries. Any nonzero `uncertain` sets that
-     * flag. But it also marks the records up to that number as uncertain, so use the smallest
-     * value, 1. */
+    /* Make sure that the group stays marked as having discarded entries, because discarded users,
+     * roles and credentials are not replicated again (reissue.c). Any nonzero `uncertain` keeps
+     * that mark. We use 1, the smallest, because records up to that number also become conflicts
+     * (review_uncertain_records). */
     if (!e->uncertain && b->group == AUTH_GROUP && t->renewing == REGION_END_FORKED &&
         regions_are_all_upgraded(t))
         e->uncertain = 1;

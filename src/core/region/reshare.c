@@ -1,14 +1,18 @@
-/* Changes the regions or the policy of a shared prefix, or ends its sharing.
+/* Replaces the rule of a shared prefix, to change its regions or its policy or to end its sharing.
  *
- *  1. A table names the prefix's next rule as its target. No region writes the prefix any more.
- *  2. Once all its regions have the same writes, a second table replaces the rule. The new rule's
- *     `since` is a timestamp above all those writes, which makes their entries stale: replication
- *     treats them like keys from before the prefix was shared.
- *  3. The rule's founder replicates its stale entries to the new group (reissue.c). These copies
- *     have the timestamp `since` + 1. If the founder is removed or loses data, its heir continues.
- *  4. Each region deletes the stale entries that are left: all of them if it is not in the group.
+ *  1. A new region table lists the next rule as pending (`target`). All regions stop writing the
+ *     prefix.
+ *  2. Once the prefix's regions all have the same writes, a second table puts the new rule into
+ *     force. Its `since` is a timestamp above all those writes. Entries up to `since` are "stale":
+ *     replication ignores them, like keys from before the prefix was shared.
+ *  3. The region that changed the rule (`founder`) replicates its stale entries to the new group,
+ *     with the timestamp `since` + 1 (reissue.c). If it is removed or loses data, a fallback region
+ *     (`heir`) continues.
+ *  4. Each region deletes its remaining stale entries. In a region outside the new group, that is
+ *     the whole prefix.
  *
- * Staleness follows from the table alone, so a region may skip versions of it. */
+ * Whether an entry is stale depends only on the current table, so a region may skip versions of the
+ * table. */
 #include "core/region/reshare.h"
 #include "core/region/sync_int.h"
 #include "core/region/typed.h"
@@ -34,10 +38,10 @@ bool region_key_was_local_before_sharing(const struct region_state *s, const str
     if (!s->failover_rules || e->fate != FATE_UNSTAMPED || e->space != REGION_KEY ||
         e->there != THERE_VALUE || keys_is_reserved(e->key))
         return false;
-    /* A key without a replication timestamp was local. A key can also be local and still have a
-     * timestamp from an earlier period in which its prefix was shared. When such a prefix is shared
-     * again, only the keys of the region that shares it (`founder`) are replicated. The other
-     * regions' keys count as local. */
+    /* A key was local if it has no replication timestamp. It can also have a timestamp left from an
+     * earlier time when its prefix was shared. When a prefix is shared again, only the keys of the
+     * region that shares it (`founder`) are replicated, so in all other regions such keys count as
+     * local too. */
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, e);
     return rule &&
            (!e->hlc || rule->type ||
@@ -73,9 +77,10 @@ bool region_losing_entry_is_redundant_copy(const struct region_state *s, const s
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, lost);
     if (is_copy(s, rule, lost))
         return won->there && won->hlc > lost->hlc;
-    /* `lost` may be a copy made for an earlier rule, if the rule changed again while this region
-     * was removed. In that case, the earlier rule's fallback region (`heir`) has finished copying
-     * the prefix. */
+    /* The rule may have changed a second time while this region was removed, so `lost` may be a
+     * copy that we made for the previous rule. Such a copy is redundant if that rule's fallback
+     * region (`heir`) has not failed since, because that region then finished the copying in our
+     * place. */
     const struct region_table *former = &s->table->former.table;
     const struct region_prefix_rule *was =
         rule ? region_get_prefix_rule(former, rule->prefix) : NULL;
@@ -91,7 +96,8 @@ bool region_copied_entry_is_older_than_local(const struct region_state *s, const
            copy->time_ms < here->time_ms;
 }
 
-/* Returns the writer id that has finished the prefix's copy, or 0. */
+/* After a rule change, one region replicates the prefix's existing keys again. Returns the writer
+ * id under which it finished doing so, or 0. */
 static uint64_t find_copier(const struct regions *r, const struct region_prefix_rule *rule)
 {
     const struct prefix_home *h = region_find_home_of_prefix(r, rule->prefix);
@@ -135,9 +141,9 @@ void region_detect_forgotten_rule_change(struct region_state *s, uint64_t confir
             region_table_freeze_writes(s->table, REGION_END_FORKED, now_ms);
 }
 
-/* True if this region was restored from a backup or had a disk rollback, and the region that
- * replicates the prefix's existing keys (rule->founder) has not failed since. The founder's data is
- * then newer than ours. So if we have a key that the founder did not send, the key has been
+/* True if the region that replicates the prefix's existing keys (rule->founder) is known to have
+ * newer data than we do. That is the case if we were restored from a backup or had a disk rollback,
+ * and that region has not failed since. A key that we have and it did not send must then have been
  * deleted. */
 static bool founder_has_newer_keys(const struct region_state *s,
                                    const struct region_prefix_rule *rule)
@@ -213,8 +219,9 @@ static bool restore_is_only_failure(const struct region_state *s, struct backup_
            writer_ids_are_of_same_region(backup.origin, s->table->origin);
 }
 
-/* A removal discards all records of a group that had no other region, even if the prefix had left
- * that group. */
+/* When a region is removed, all records of a group in which it was alone are discarded. That
+ * includes writes to a prefix that had since moved to another group. Those writes are not lost if
+ * their writer had already copied the prefix there. */
 bool region_entry_was_copied_by_its_writer(const struct region_state *s, const struct entry *e)
 {
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, e);
@@ -340,9 +347,9 @@ void prefix_rule_activate_next_if_ready(struct region_sync *y)
     if (region_is_catching_up(s, group) ||
         !peers_are_frozen(y, group, &(struct region_vector){ 0 }))
         return;
-    /* Peers must catch up to our version vector before the rule changes. Copy that vector only once
-     * per table version. Other prefixes of the group are still being written, so peers might never
-     * reach the live vector. */
+    /* Before the rule changes, the peers must have applied all records that we have. Compare them
+     * with a snapshot of our version vector, taken once per table version. They might never reach
+     * the live vector, because the group's other prefixes are still being written. */
     if (y->frozen_epoch != t->epoch)
         region_vector_copy(&y->frozen, y->alloc, &s->groups[group].applied);
     y->frozen_epoch = t->epoch;

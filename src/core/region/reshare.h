@@ -18,16 +18,18 @@ static inline bool region_has_copy_recovery(const struct region_state *s)
 {
     return s->denylist_rules;
 }
-/* True if `lost` is not a client's write, but a copy that was made when its prefix's rule changed,
- * and the other regions have the same or a later write. */
+/* True if `lost` needs no conflict, because it only repeats an existing value after a change of its
+ * prefix's rule, and the other regions already have that value or a newer one. */
 bool region_losing_entry_is_redundant_copy(const struct region_state *s, const struct entry *lost,
                                            const struct entry *won);
 /* True if `copy`, an entry that was replicated again after its prefix's rule changed, has an older
  * value than our entry `here`. That happens if the sending region was restored from a backup. */
 bool region_copied_entry_is_older_than_local(const struct region_state *s, const struct entry *copy,
                                              const struct entry *here);
-/* True if the prefix's copy was handed over, and may come from a backup all the same. The table
- * does not say whether a failure preceded the rule's change, so an earlier one counts too. */
+/* True if the prefix's keys may have been replicated from outdated data after its rule changed.
+ * That is the case if the region that was to replicate them failed, and the region now doing it has
+ * also had a restore, disk rollback or removal. The table does not say whether the latter came
+ * before or after the rule change, so both count. */
 bool region_copy_is_doubtful(const struct region_state *s, const struct region_prefix_rule *rule);
 /* Returns the timestamp of the last rule change that this region has confirmed, or UINT64_MAX if
  * the region is not in the table. */
@@ -38,7 +40,8 @@ uint64_t region_last_confirmed_rule_change_time(const struct region_state *s);
 void region_detect_forgotten_rule_change(struct region_state *s, uint64_t confirmed,
                                          int64_t now_ms);
 
-/* True if the writer of the discarded entry `e` later copied the prefix under its new rule. */
+/* True if the discarded entry `e` was written under an earlier rule of its prefix, and its writer
+ * has since replicated the prefix's keys again under the new rule. */
 bool region_entry_was_copied_by_its_writer(const struct region_state *s, const struct entry *e);
 
 struct region_sync;

@@ -1,20 +1,22 @@
-/* Gives new timestamps to the writes that this region made while its clock was ahead.
+/* Gives new timestamps to the writes that this region made while its clock was ahead (a "restamp").
  *
- * Their true times are unknown, so they must not win over concurrent writes of other regions:
+ * The true times of these writes are unknown, so they must not win over concurrent writes of other
+ * regions. They therefore get the lowest timestamps that are safe:
  *
- * 1. The region stops writing. The leader learns the floor: a timestamp that is at least that of
- *    every valid write that the region had seen.
- * 2. The region applies what the others have written so far, so that their remaining writes are
- *    above the floor. A write that loses to one of ours is saved (hidden.c). If the region cannot
- *    catch up, the restamp is cancelled, because step 3 could override a write that is missing.
+ * 1. The region stops writing. Its leader determines the "floor", an upper bound for the timestamps
+ *    of all valid writes that the region had seen.
+ * 2. The region applies everything that the others have written so far, so that any write still to
+ *    come is above the floor. A write that loses to one of ours is saved (hidden.c). If the region
+ *    cannot catch up, the restamp is cancelled, because step 3 could override a missing write.
  * 3. Our writes are replicated again in their original order, with timestamps just above the floor.
- *    A write that had defeated a later one becomes a conflict instead. */
+ *    A write that had won only because of its wrong timestamp becomes a conflict instead. */
 #include "core/region/sync_int.h"
 
 /* ---- the floor ---- */
 
-/* True if some other region's last heartbeat shows that it has applied the record `dot`. The
- * highest timestamp reported in that heartbeat is then at least the record's timestamp. */
+/* True if another region's last heartbeat shows that it has applied the record `dot`. A heartbeat
+ * also reports the sender's highest timestamp, so we then know an upper bound for the record's
+ * timestamp. */
 static bool is_reported(const struct region_sync *y, uint32_t group, struct region_record_id dot)
 {
     for (size_t i = 0; i < y->peers.n; i++) {
@@ -39,9 +41,9 @@ uint64_t region_sync_max_replicated_hlc(const struct region_sync *y)
     return floor;
 }
 
-/* True if we have applied all records that the peer had at `since_ms`. The peer may be catching up
- * itself. We must not wait for that to end, because the peer may need us as its source, and refuses
- * a source whose timestamps are ahead. */
+/* True if we have applied all records that the peer had at `since_ms`. This can be true while the
+ * peer is still catching up. Waiting for the peer to finish could deadlock: it may need to copy
+ * from us, and refuses to while our timestamps are in the future. */
 static bool has_records_of(const struct region_sync *y, const struct peer *p, uint32_t group,
                            int64_t since_ms)
 {
@@ -87,11 +89,11 @@ static bool is_intact_writer(const struct region_sync *y, uint32_t group, uint64
     return p && !p->groups[group].comparing;
 }
 
-/* True if region_sync_max_replicated_hlc is at least the timestamp of every record that we have
- * applied and will keep. `endings` gives the last of our own records that is kept in each group.
- * `fresh` means that every region has sent a heartbeat since we stopped writing. A heartbeat
- * accounts for its sender's own records, so those need no check. Groups that only this region
- * stores are skipped: nobody can report their records, or write concurrently. */
+/* True if the heartbeats received so far give an upper bound (region_sync_max_replicated_hlc) for
+ * the timestamps of all records that we keep. `endings` says how many of our own records are kept
+ * in each group. If `fresh` is set, every region has sent a heartbeat since we stopped writing, and
+ * the bound already covers each sender's own records. Groups that only this region stores are
+ * skipped, because no other region can report or write their records. */
 static bool floor_is_complete(const struct region_sync *y,
                               const struct writer_final_position *endings, bool fresh)
 {
@@ -144,7 +146,8 @@ enum restamp_step clock_correction_next_step(struct region_sync *y,
 struct queued_write {
     struct tree_node node;
     uint64_t hlc;
-    /* Orders the entries of one record. Revocation markers come first, as in the record. */
+    /* True for a revocation marker. Among entries with the same timestamp, markers sort first, as
+     * they did in the original record. */
     bool is_marker;
     uint8_t space;
     size_t key_len;
@@ -190,7 +193,9 @@ bool clock_correction_propose_queued_writes(struct region_sync *y)
     bool any = r->queue.root != NULL;
     while (r->queue.root && y->pending < REGION_SYNC_WINDOW / 2) {
         struct queued_write *w = (void *)tree_remove(&r->queue, tree_first(&r->queue));
-        if (!r->hlc) /* unknown floor; next_timestamp may still have it */
+        /* If this leader does not know where the corrected timestamps start, it proposes the
+         * current time. next_timestamp overrides that if the start was stored. */
+        if (!r->hlc)
             r->hlc = region_next_hlc(*y->state);
         r->hlc += w->hlc != r->replaced_hlc;
         r->replaced_hlc = w->hlc;
@@ -212,8 +217,9 @@ void clock_correction_clear_write_queue(struct region_sync *y)
 
 /* ---- the state machine ---- */
 
-/* Returns the timestamp that replaces `old`. From cluster version 23 on, the floor is stored, so it
- * survives a change of leader. Without it, the leader's `proposed` timestamp is used. */
+/* Returns the corrected timestamp that replaces `old`. From cluster version 23 on, it is computed
+ * from a counter in the replicated state, so that a new leader continues the same sequence. If that
+ * counter is not set, the timestamp that the leader `proposed` is used. */
 static uint64_t next_timestamp(struct regions *r, uint64_t old, uint64_t proposed)
 {
     if (!r->restamp_hlc)
@@ -233,11 +239,12 @@ bool clock_correction_set_entry_timestamp(struct region_state *s, uint32_t group
     }
     hlc = next_timestamp(s->table, e->hlc, hlc);
     if (region_find_overwritten_entry(s, e, &rival)) {
-        /* Check whether our write really is later than `rival`, the write that it defeated.
-         * e->time_ms is reliable if our write was made after the clock was corrected. */
+        /* Our write may have beaten `rival` only because our clock was ahead. It really is later
+         * only if it was made after the clock was corrected, so that e->time_ms is not in the
+         * future, and that time is after the timestamp of `rival`. */
         bool is_later = e->time_ms <= now_ms && e->time_ms > region_hlc_ms(rival.hlc);
-        /* Otherwise `rival` wins, and our write becomes a conflict. But our write to a reserved key
-         * is always kept, because it may be a logout. */
+        /* If our write is not later, `rival` wins and our write becomes a conflict. A write to a
+         * reserved key always keeps winning, because it may be a logout. */
         if (!is_later && e->space == REGION_KEY && !keys_is_reserved(e->key)) {
             region_entry_store(s, group, &rival);
             conflict_remove(s, &rival);

@@ -15,7 +15,8 @@
 #include "wire/json/json.h"
 
 #define NO_ADDRESS "0.0.0.0/32"
-/* The field of a revocation marker that lists the added token_policies with a "deny" rule. */
+/* The name of the JSON field in a revocation marker that lists the policies which a write added to
+ * token_policies and which contain a "deny" rule. */
 #define DENYING "denying_policies"
 
 enum record_kind { LOGIN, MOUNT, TRANSIT, POLICY, OTHER };
@@ -36,7 +37,8 @@ struct field {
     const char *name;
     rule *repeat;
     const char *nothing; /* for a list that must not be empty: an item that allows nothing */
-    /* For "allowed_policies" and "allowed_policies_glob": the other field's name. */
+    /* A role's allowed policies are split over two fields, "allowed_policies" and
+     * "allowed_policies_glob". For either one, this is the name of the other. */
     const char *partner;
     int64_t zero;       /* for a numeric field: the value that 0 stands for */
     const char *strict; /* for a field with fixed choices: the stricter value */

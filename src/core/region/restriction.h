@@ -25,8 +25,8 @@ bool acl_restriction_applies_to_key(const struct region_state *s, struct span ke
 struct span acl_describe_access_removed_by_write(const struct region_state *s,
                                                  const struct entry *before,
                                                  const struct entry *after, struct arena *arena);
-/* True if `text`, the last part of the key of a revocation marker for `e`, holds a restriction. In
- * other markers, that part can hold a new password hash. */
+/* True if `text` describes a restriction of `e`. `text` is the suffix of a revocation marker's key,
+ * which can also hold a new password hash instead. */
 bool revocation_marker_holds_acl_restriction(const struct region_state *s, const struct entry *e,
                                              struct span text);
 /* Applies the restriction to e's value, and returns true if that changed it. */

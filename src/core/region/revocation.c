@@ -301,9 +301,9 @@ static bool was_regranted(const struct region_state *s, const struct entry *e, u
     return regranted;
 }
 
-/* True if `e` was certainly written without knowledge of the revocation `marker`. `before` may be
- * NULL. Otherwise it is our version vector before the record or anti-entropy run that was just
- * applied, and shows whether `e` arrived here earlier than the marker. */
+/* True if the writer of `e` certainly did not know of the revocation `marker`. `before` is
+ * optional: it is our version vector as it was before the last record or anti-entropy run. If it
+ * includes `e` but not the marker, `e` arrived first, so its writer cannot have seen the marker. */
 static bool was_unseen(const struct region_state *s, const struct entry *e,
                        const struct entry *marker, const struct region_vector *before)
 {
@@ -438,8 +438,8 @@ static void overwrite(struct region_state *s, const struct entry *lost, struct e
     region_write_auth_replication_record(s, next->hlc, &op, 1, &about);
 }
 
-/* True if e is a removed secret that has no versions left, and whose settings have not changed
- * since the removal. */
+/* True if the secret `e` must be deleted, because a revocation has removed it and nothing in it is
+ * newer: no versions are left, and its settings are the ones that were removed. */
 static bool is_removed_secret(const struct region_state *s, const struct entry *e,
                               const struct map *revoked, struct arena *arena)
 {
@@ -575,8 +575,8 @@ static void enforce_on_entry(struct region_state *s, uint8_t space, struct span 
     if (is_secret(&e))
         lost.value = next.value;
     bool orphan = is_orphan(s, &e, before, &cause);
-    /* If this key represents a Vault mount or AppRole and is deleted below, the keys that belong to
-     * it must be deleted too. `deleted` identifies that mount or AppRole. */
+    /* The key may stand for a Vault mount or AppRole. If the code below deletes it, the keys that
+     * belong to it must be deleted too, and `deleted` identifies them. */
     struct revocation_parent deleted = { key, revocation_is_mount_storage_key(key) ? GRANT_CONTENTS
                                                                                    : GRANT_EXISTS };
     if (orphan) {
@@ -760,11 +760,10 @@ void revocation_on_remote_record(struct region_state *s, uint64_t origin,
         enforce_new_markers(s, origin, r);
 }
 
-/* A revocation marker whose record was discarded is normally replicated again. The exception is a
- * marker that disables a mount or restricts a Vault record, if the other regions had already
- * accepted it. (A disk rollback discards accepted records too.) They may since have lifted the
- * restriction or enabled the mount again, and repeating the marker would then delete the mount's
- * new data. */
+/* A discarded revocation marker is normally replicated again. The exception is a marker that
+ * disables a mount or restricts a Vault record, if the other regions already have it (a disk
+ * rollback also discards records that they have). They may since have enabled the mount again or
+ * lifted the restriction. Repeating the marker would undo that, and delete the mount's new data. */
 bool revocation_needs_rereplication(const struct region_state *s, struct span marker)
 {
     struct entry e = region_entry_find(s, REGION_KEY, marker);

@@ -1,8 +1,8 @@
 /* Saves and loads the replication state in a checkpoint (docs/internals/formats/disk.md). */
 #include "core/region/state_int.h"
 
-/* Saves a run of this region's chain hashes. Writes nothing below cluster version 17, where they
- * are not kept. */
+/* Saves the chain hashes of a consecutive range of this region's records. Writes nothing if the
+ * range is empty, as it always is below cluster version 17. */
 static void save_hash_run(size_t row, const struct hash_run *run, struct buf *out)
 {
     if (!run->hashes.n)

@@ -229,9 +229,10 @@ static bool visit_digest(void *context, const struct entry *e)
     return true;
 }
 
-/* Sends a key's older versions first, so that rollback still works after the home region moves.
- * Deletions and versions from before the prefix was shared have no replication timestamp; they get
- * one just below the next version's. */
+/* Sends the older versions of a key, oldest first, so that a config can still be rolled back after
+ * its home region moves. Some versions have no replication timestamp: deletions, and versions from
+ * before the prefix was shared. Each of those gets a timestamp just below that of the next newer
+ * version. */
 static void send_older_versions(struct anti_entropy_server *x, const struct entry *newest)
 {
     const struct region_state *s = x->pin->state;

@@ -154,8 +154,8 @@ uint32_t region_find_or_add_writer_state(struct region_state *s, uint32_t group,
     const struct row *row = region_find_writer_state(s, group, origin);
     if (row)
         return (uint32_t)(row - s->rows.items);
-    /* The rows cannot run out: the region table limits the number of writer ids, and
-     * region_on_history_diverged limits the forks. */
+    /* There is always room for another row. Each writer id and each fork needs one, and both are
+     * limited: ids by the region table, forks by region_on_history_diverged. */
     CHECK(s->rows.n < ROWS_MAX);
     VEC_PUSH(&s->groups[group].rows, s->alloc, (uint32_t)s->rows.n);
     VEC_PUSH(&s->rows, s->alloc, ((struct row){ .origin = origin, .group = group }));

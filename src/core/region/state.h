@@ -83,8 +83,9 @@ void region_enable_restore_rules(struct region_state *s, bool enabled);
  * regions (restamp.c). Call before each region command. */
 void region_enable_restamp_cancellation(struct region_state *s, bool enabled);
 
-/* Returns the user whose deletion the last command received through anti-entropy, or an empty span.
- * If the user has been recreated, this is the only sign of the deletion. */
+/* Returns the name of the user that the last command deleted through anti-entropy, or an empty
+ * span. The caller cannot find this out from the stored users, because the user may have been
+ * recreated since. */
 struct span region_get_user_deleted_by_anti_entropy(const struct region_state *s);
 
 struct region_command_result {

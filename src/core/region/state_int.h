@@ -57,7 +57,7 @@ struct row {
      * again. */
     struct region_vector seen;
     struct history_position
-        ahead;    /* the furthest record whose writes were copied here by anti-entropy */
+        ahead;    /* the last record whose writes anti-entropy has copied here, applied or not */
     uint64_t cut; /* records after this number were discarded, if `fate` is nonzero */
     /* Number of this writer's newest record whose tombstones we have dropped. Valid only if the row
      * is not discarded (`fate` is 0). */
@@ -399,8 +399,8 @@ void region_rereplicate_entry(struct region_state *s, uint8_t space, struct span
 
 /* ---- restamp.c ---- */
 
-/* Sets the timestamp with which `e` is replicated again. Returns false if another region's write
- * has replaced `e` instead. */
+/* Gives `e`, a write made with a wrong clock, its corrected timestamp before it is replicated
+ * again. Returns false if `e` now loses to another region's write, which has then replaced it. */
 bool clock_correction_set_entry_timestamp(struct region_state *s, uint32_t group, struct entry *e,
                                           uint64_t hlc, int64_t now_ms);
 
@@ -465,7 +465,8 @@ bool revocation_will_delete_winning_write(const struct region_state *s, const st
  * secret `won`. */
 bool revocations_cover_losing_secret_write(const struct region_state *s, const struct entry *lost,
                                            const struct entry *won);
-/* True if `e` is a secret for which its own writer has left a revocation marker. */
+/* True if `e` is a secret, and the region that wrote `e` has also written a revocation marker for
+ * that secret, for example by destroying a version. */
 bool revocation_writer_marked_secret(const struct region_state *s, const struct entry *e);
 
 /* Call before storing the secret `lost` as a conflict. Erases the versions that another home region

@@ -146,8 +146,9 @@ void region_sync_on_disconnect(struct region_sync *y, struct span region)
 
 /* ---- maintaining the table ---- */
 
-/* True if another region of the group has authentication on. Until this member receives a region's
- * heartbeat, it uses the result that an earlier leader stored. */
+/* True if another region of the group has authentication enabled. For a region that has not sent
+ * this member a heartbeat yet, uses the answer that an earlier leader stored in the replicated
+ * state. */
 static bool peer_has_auth(const struct region_sync *y, uint32_t group)
 {
     const struct region_state *s = *y->state;

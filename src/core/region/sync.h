@@ -44,8 +44,9 @@ struct region_settings {
     size_t answer_bytes;    /* size limit of a reply; 0 means REGION_ANSWER_BYTES */
 };
 
-/* In region_sync_open, `state` is &machine->region. It may point to NULL, and a checkpoint may
- * replace the state at any time. */
+/* The state of this module on one member. region_sync_open takes a pointer to the machine's state
+ * pointer (&machine->region), because the state can be NULL, and loading a checkpoint can replace
+ * it at any time. */
 struct region_sync;
 struct region_sync *region_sync_open(struct alloc *alloc, struct region_state *const *state,
                                      const struct region_io *io,
@@ -129,7 +130,8 @@ struct region_sync_status {
      * which indicates a disk rollback. */
     uint64_t rollbacks;
     uint64_t unverified; /* anti-entropy runs that could not rule out diverged histories */
-    /* The table version at which this region last copied a prefix from possibly outdated keys. */
+    /* The region table version at which this region last replicated a prefix's existing keys
+     * although they may be outdated (region_copy_is_doubtful). */
     uint64_t doubtful_copy_epoch;
     uint64_t entries; /* entries received by anti-entropy comparisons and repairs */
 };
@@ -148,7 +150,9 @@ struct region_peer_status {
      * rejoins with its data. The count stays after a rejoin, because we cannot tell whether the
      * peer kept its data or was restored from a backup. */
     uint64_t left_behind;
-    bool counts_copies; /* `lost` and `left_behind` may include copies of a prefix's keys */
+    /* True if `lost` and `left_behind` may overstate the loss. The peer was replicating a prefix's
+     * existing keys, and those records hold no new writes. */
+    bool counts_copies;
 };
 struct region_peer_status region_sync_get_peer_status(const struct region_sync *y,
                                                       struct span region);

@@ -59,8 +59,11 @@ struct peer_group {
     struct buf waiting;
     struct region_vector counted;
     uint64_t counted_epoch;
-    struct region_vector wrote; /* the last record numbers that the peer reported writing itself */
-    uint64_t copying_origin;    /* the writer id under which the peer was last copying a prefix */
+    /* for each writer id of the peer, the last record that it reported having written. */
+    struct region_vector wrote;
+    /* The peer's writer id if, at its last reported write, it was still replicating the existing
+     * keys of a prefix. Otherwise 0. */
+    uint64_t copying_origin;
     int64_t covered_ms; /* everything the peer had at this time is applied here; 0 if unknown */
 };
 
@@ -97,7 +100,7 @@ struct bisection {
     uint32_t group;
     bool begun;
     bool diverged;      /* the search has found a chain hash that differs from ours */
-    uint64_t low, high; /* records after `high` differ; no difference is known up to `low` */
+    uint64_t low, high; /* the last record that both histories share is searched in low..high */
     uint64_t common;    /* the records up to this number are the same in both histories */
     size_t report;      /* the region being queried, as an index into regions.reports */
     struct writer_final_position endings[REGION_GROUPS_MAX + 1];
@@ -126,8 +129,8 @@ struct region_sync {
     struct region_state *const *state;
     struct region_io io;
     struct region_settings set;
-    /* Describes the backup that this region was restored from, until that is stored in
-     * REGION_BACKUP_KEY. Otherwise zero. */
+    /* Identifies the backup that this region was restored from. It is zero if there was no restore,
+     * or once it has been stored in REGION_BACKUP_KEY. */
     struct backup_note {
         uint64_t revision, epoch, origin;
     } backup;
@@ -204,10 +207,10 @@ void sync_advance_stable_vector(struct region_sync *y, uint32_t group);
 
 enum restamp_step { RESTAMP_WAIT, RESTAMP_SWITCH, RESTAMP_CANCEL };
 
-/* Decides whether a region that is correcting wrong timestamps may switch to its new writer id.
- * Sets *valid_hlc to the highest timestamp that remains valid. That limit comes from other regions'
- * heartbeats. If they do not arrive in time, the restamp is cancelled. Before cluster version 24 it
- * proceeds instead, and all timestamps remain valid. */
+/* Decides whether a region that is correcting wrong timestamps (restamp.c) may switch to its new
+ * writer id. Sets *valid_hlc to the highest timestamp that needs no correction, which it learns
+ * from the other regions' heartbeats. If those do not arrive in time, the correction is cancelled.
+ * Before cluster version 24, the switch then happens anyway and no timestamp is corrected. */
 enum restamp_step clock_correction_next_step(struct region_sync *y,
                                              const struct writer_final_position *endings,
                                              uint64_t *valid_hlc);

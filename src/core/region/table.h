@@ -86,11 +86,12 @@ struct region_prefix_rule {
     struct span founder; /* the region that shared the prefix, and may have had keys there before */
     uint8_t type;        /* how concurrent values merge (enum region_merge_policy) */
     struct span webhook; /* URL of a webhook that merges concurrent values, or empty */
-    /* Entries with timestamps up to this value were written under an earlier rule of the prefix; 0
-     * if there was none. */
+    /* The timestamp at which this rule replaced the prefix's earlier rule, or 0 if there was none.
+     * Entries with timestamps up to this one were written under the earlier rule. */
     uint64_t since;
     /* The fallback for `founder`: another region that has the prefix's keys from the earlier rule.
-     * It replicates them if the founder is removed. */
+     * It replicates them if the founder is removed or loses data. From then on, `founder` and
+     * `heir` name the same region. */
     struct span heir;
     uint32_t previous_group; /* the group of the rule that this one replaced, or 0 */
 };
@@ -258,8 +259,8 @@ enum region_move_kind {
     REGION_MOVE_HAND = 1,
     REGION_MOVE_FORCE, /* take over without the current home's consent */
     REGION_MOVE_TAKE,  /* take over a home that was handed to this region */
-    /* Lets other regions write, once the keys that existed before the prefix was shared have been
-     * replicated. */
+    /* Announces that the keys which existed before the prefix was shared have all been replicated.
+     * Other regions may write the prefix only after that. */
     REGION_MOVE_OPEN,
     REGION_MOVE_KINDS
 };
@@ -335,8 +336,8 @@ enum region_change_kind {
     REGION_CHANGE_REJOIN, /* this region was removed and requests to rejoin */
     REGION_CHANGE_EXPEL,  /* removes silent regions automatically; they rejoin by themselves */
     REGION_CHANGE_RENEW,  /* gives this region a new writer id; proposed automatically */
-    /* Determines the final record of a retired writer id again, because no remaining region has the
-     * records up to the recorded end. Proposed automatically. */
+    /* Determines again where the stream of a retired writer id ends. This is needed if the table
+     * names a final record that no remaining region has. Proposed automatically. */
     REGION_CHANGE_RECOUNT,
     REGION_CHANGE_UPGRADE, /* makes regions_are_all_upgraded return true; proposed automatically */
     REGION_CHANGE_UNSHARE, /* ends the sharing of `prefix` */

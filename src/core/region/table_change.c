@@ -114,8 +114,9 @@ static enum err found_federation(struct regions *r, const struct region_change *
     return ERR_OK;
 }
 
-/* Adds the new region to the replication groups of the lost region that it replaces. This does not
- * apply if the old region left voluntarily. */
+/* If a new region has the name of a removed one, it is taken to replace that region, and joins the
+ * replication groups that the removed one was in. A region that left voluntarily is not replaced in
+ * this way. */
 static void inherit_groups(struct draft *d, struct span name)
 {
     const struct region_table *t = &d->table;
@@ -197,7 +198,8 @@ static enum err end_origin(struct draft *d, int at, enum writer_retirement_reaso
     return ERR_OK;
 }
 
-/* Returns the table version that last recorded a removal, restore or revert of the region, or 0. */
+/* Returns the version of the region table that recorded the region's last failure (a removal,
+ * restore from backup or disk rollback), or 0 if it has had none. */
 static uint64_t last_failure(const struct region_table *t, struct span name)
 {
     for (size_t i = t->n_ended; i-- > 0;)
@@ -206,8 +208,10 @@ static uint64_t last_failure(const struct region_table *t, struct span name)
     return 0;
 }
 
-/* Returns a table version from which on all failures are known to be later than the rule's change.
- * If the copy was handed over before, then another region has failed since that change. */
+/* Returns a table version by which the rule had certainly been changed, or UINT64_MAX if none is
+ * known. The table does not store that version. But if the job of replicating the prefix has
+ * already been handed over (`heir` equals `founder`), another region failed after the change, and
+ * the version that recorded that failure is returned. */
 static uint64_t epoch_after_change(const struct region_table *t,
                                    const struct region_prefix_rule *rule)
 {
@@ -220,9 +224,11 @@ static uint64_t epoch_after_change(const struct region_table *t,
     return UINT64_MAX;
 }
 
-/* Chooses the region that continues a copy, as the heir may have failed too. Of the regions on both
- * lists, it takes the one whose last failure is the oldest, which must be before the table version
- * `before`. If any of them has not failed since the rule changed, then neither has that one. */
+/* Chooses the region that takes over replicating a prefix's existing keys. The rule's fallback
+ * region (`heir`) may have failed too, so every region that is in both the old and the new group is
+ * considered. The one whose last failure is oldest is chosen, because it is the most likely to have
+ * intact data. Regions that failed at table version `before` or later are passed over. The default
+ * is `heir`. */
 static struct span choose_heir(const struct regions *r, const struct region_table *t,
                                const struct region_prefix_rule *rule, uint64_t before)
 {
@@ -294,8 +300,8 @@ static enum err remove_regions(const struct regions *r, const struct region_chan
 {
     const struct region_table *was = &r->now.table;
     struct span returning = region_name_of_rejoining_region(r);
-    /* If a removed region is in the middle of rejoining, cancel that by retiring its writer id. The
-     * region may have failed again, and if it is alive it will retry. */
+    /* If a removed region is in the middle of rejoining, cancel the rejoin by retiring its writer
+     * id, because that region may have failed again. If it is alive, it will simply retry. */
     if (returning.len && was->n_ended < REGION_ENDED_MAX) {
         d->ended[d->table.n_ended++] = (struct region_retired_writer){ .origin = r->proposer,
                                                                        .group = 1,

@@ -131,7 +131,7 @@ enum step {
     STEP_PEER_CONFIRMED, /* the sender has confirmed this region's proposal */
     STEP_REFUSED,        /* the sender refused our proposal, so it is withdrawn */
     STEP_CONFIRM,        /* confirm the sender's proposal, replacing any pending one */
-    STEP_FORGOTTEN, /* the sender holds a proposal that we made before our disk was rolled back */
+    STEP_FORGOTTEN, /* the sender has a proposal of ours that we forgot in a disk rollback */
     STEP_WITHDRAWN  /* the pending proposal was withdrawn by its proposer */
 };
 
@@ -256,8 +256,9 @@ static enum step evaluate_as_confirmer(const struct regions *r, const struct gos
                : STEP_NOTHING;
 }
 
-/* True if our table is marked as upgraded (regions_are_all_upgraded) and the sender's is not, as
- * after an earlier split brain. The sender's table must not be adopted until it is upgraded too. */
+/* True if adopting the sender's table would undo an upgrade: our table says that all regions are
+ * upgraded (regions_are_all_upgraded), and the sender's does not. This can happen after a split
+ * brain. */
 static bool would_downgrade(const struct regions *r, const struct gossip *w)
 {
     return regions_are_all_upgraded(r) && !w->now.upgraded;
@@ -356,7 +357,7 @@ static enum err refusal_reason(const struct regions *r, const struct gossip *w,
         return ERR_REGION_SEAL;
     int named = region_find_index_by_name(&w->next, w->to);
     if (!r->now.table.epoch && w->next.regions[named].origin)
-        /* We have no table, but the sender takes us for an existing region. */
+        /* This cluster has never joined, but the proposal lists it as an existing region. */
         return ERR_REGION_FOREIGN;
     int at = region_find_by_writer_id(&w->next, r->origin);
     return at >= 0 && !span_equal(w->next.regions[at].name, w->to) ? ERR_REGION_COPY : ERR_OK;

@@ -64,8 +64,8 @@ bool region_must_send_initial_sync(const struct regions *r, const struct region_
     return span_equal(rule->founder, name_of(&r->self)) && !region_is_initial_sync_done(r, rule);
 }
 
-/* True if this region is named as the prefix's home, but has not yet confirmed that with a
- * REGION_OP_HOME record under its current writer id. */
+/* True if this region has been made the prefix's home, but has yet to announce its takeover with a
+ * REGION_OP_HOME record. The announcement must be repeated after a change of writer id. */
 static bool must_take_over(const struct regions *r, const struct region_prefix_rule *rule)
 {
     const struct prefix_home *h = region_find_home_of_prefix(r, rule->prefix);

@@ -40,8 +40,8 @@ static inline struct span home_prefix(const struct prefix_home *h)
     return span_of(h->prefix, h->prefix_len);
 }
 
-/* From record `number` on, the writer `origin` writes the prefix in home generation `turn`. The
- * generation increases with each move of the home region. */
+/* Records that the writer `origin` became the prefix's home with its record `number`. `turn` is the
+ * home generation, a counter that increases with each move of the home region. */
 struct turn {
     size_t home; /* index into regions.homes */
     uint64_t turn, origin, number;
@@ -77,13 +77,15 @@ struct regions {
     struct region_owned_table former; /* once removed: the last table that included this region */
     uint8_t
         renewing;   /* enum writer_retirement_reason: why this region needs a new writer id, or 0 */
-    bool reissuing; /* the new writer id is in use; discarded entries are being resent */
+    bool reissuing; /* true while discarded entries are replicated again under the new writer id */
     bool drained;   /* true if an operator has stopped this region's writes */
     bool auth;      /* true if authentication was enabled at the last table command */
     uint64_t proof; /* fingerprint of the seal key */
     uint32_t auth_groups; /* bit (id - 1) is set if a peer in that group has authentication on */
     bool restore_rules;   /* see region_enable_restore_rules; not saved */
-    /* During a restamp: the floor or the last new timestamp, and the timestamp that it replaced. */
+    /* The progress of a timestamp correction (restamp.c): the last corrected timestamp that was
+     * assigned, and the original timestamp of that write. restamp_hlc starts at the highest valid
+     * timestamp. */
     uint64_t restamp_hlc, restamp_replaced_hlc;
 
     uint64_t proposer;  /* writer id of the region that proposed the table `next` */
@@ -147,10 +149,12 @@ struct span region_name_of_rejoining_region(const struct regions *r);
 /* Marks the group as one that this region has to catch up with. */
 void region_table_mark_group_needs_catch_up(struct regions *r, uint32_t group);
 
-/* True if `next` puts an empty region on both the old and the new list of a prefix whose copy is
- * incomplete here. Regions on both lists answer reads during the copy, and may finish it. */
+/* True if the table `next` would add a region without data to both the old and the new group of a
+ * prefix whose keys are still being copied between them. A region in both groups is assumed to have
+ * the keys: it answers reads during the copy, and may have to finish the copy. */
 bool region_table_adds_empty_holder(const struct regions *r, const struct region_table *next);
-/* True if `c` only adds regions to a prefix whose group is the `previous_group` of some rule. */
+/* True if the change `c` only adds regions to a prefix, and that prefix's replication group is one
+ * that some prefix used before its rule was replaced (`previous_group`). */
 bool region_change_extends_previous_group(const struct region_table *t,
                                           const struct region_change *c);
 

@@ -230,8 +230,8 @@ bool writer_ids_are_of_same_region(uint64_t a, uint64_t b)
 }
 
 /* Stops writes to shared keys until this region has a new writer id. Also raises r->version, the
- * change counter in our gossip messages, to at least the current time. After a disk rollback, other
- * regions may remember a higher counter than we have. */
+ * sequence number of our gossip messages, to at least the current time. After a disk rollback,
+ * other regions may remember a higher number, and would ignore our messages as outdated. */
 void region_table_freeze_writes(struct regions *r, enum writer_retirement_reason why,
                                 int64_t now_ms)
 {

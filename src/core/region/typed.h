@@ -88,6 +88,7 @@ bool crdt_rewrite_losing_part_as_client_op(struct region_state *s, struct entry 
 
 /* ---- typed_write.c ---- */
 
-/* Returns the changed parts that correspond to this new version of a CRDT key. */
+/* Returns the CRDT parts that the current command changed when it wrote `v`, a new version of a
+ * CRDT key. */
 const struct crdt *crdt_get_changed_parts(struct region_state *s, const struct kv_version *v,
                                           struct arena *arena);

@@ -192,8 +192,9 @@ void crdt_store_merged_value_of_previous_key(struct region_state *s, struct span
 static void write_lost_operation(const struct crdt_part *p, struct span writer, int64_t kept,
                                  bool exact, struct jsonw *w)
 {
-    /* The lost amount is the discarded total minus `kept`, the total that survived. If `exact` is
-     * false, it is unknown how much the two totals overlap, so report the whole discarded total. */
+    /* Report how much was lost: the discarded total minus the total that survived (`kept`). If
+     * `exact` is false, we do not know how much of the discarded total `kept` includes, so report
+     * all of it. */
     int64_t amount = (int64_t)((uint64_t)p->amount - (exact ? (uint64_t)kept : 0));
     jsonw_object(w);
     if (p->tag == TAG_TOTAL) {

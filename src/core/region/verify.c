@@ -10,7 +10,8 @@
  * come up. */
 enum { VERIFY_ATTEMPTS = 3 };
 
-/* True if some region has verified that all regions had this record. */
+/* True if every region is known to have had the record `dot`, because it is in our stable vector or
+ * in one that a peer has reported. */
 static bool is_stable(const struct region_sync *y, const struct history_check *v,
                       struct region_record_id dot)
 {

@@ -6,8 +6,8 @@ uint64_t region_next_hlc(const struct region_state *s)
 {
     uint64_t clock = region_hlc(s->clock_ms);
     uint64_t cut = state_table(s)->cut;
-    /* Skip the timestamp cut + 1, which is reserved for the keys that are copied after a rule
-     * change (reshare.c). */
+    /* New timestamps must be above `cut`, the time of the last rule change. They must also skip cut
+     * + 1, which is reserved for the keys that are copied under the new rule (reshare.c). */
     cut += cut && region_has_copy_recovery(s);
     uint64_t last = s->last_hlc > cut ? s->last_hlc : cut;
     return clock > last ? clock : last + 1;
