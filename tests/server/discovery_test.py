@@ -3,6 +3,7 @@ back again."""
 import http.client
 import json
 import os
+import pathlib
 import re
 import socket
 import subprocess
@@ -186,6 +187,19 @@ class DiscoveryTest(unittest.TestCase):
             "__meta_confman_metadata_data_center": "x"})
         self.assertIn(told[0], self.ask("GET", "/sd/prometheus"))
         self.assertEqual(self.ask("GET", "/sd/prometheus?service=none"), [])
+
+    def test_many_prometheus_targets_are_written_by_a_worker_thread(self):
+        metadata = {f"k{i}": "v" * 500 for i in range(40)}
+        with Node() as node:
+            for port in range(10, 30):
+                self.ask("POST", "/v1/register", node=node,
+                         body=dict(service="s", host="10.0.0.5", port=port, metadata=metadata))
+            targets = self.ask("GET", "/sd/prometheus", node=node)
+            threads = pathlib.Path(f"/proc/{node.process.pid}/task").glob("*/comm")
+            self.assertIn("confman-encode\n", [name.read_text() for name in threads])
+        self.assertEqual([one["targets"] for one in targets],
+                         [[f"10.0.0.5:{port}"] for port in range(10, 30)])
+        self.assertEqual(targets[-1]["labels"]["__meta_confman_metadata_k39"], "v" * 500)
 
     def test_metrics(self):
         """Counted each second."""

@@ -24,7 +24,8 @@ struct http_answer {
     /* A body that a network thread encodes later, used instead of `body`. Set only if the caller
      * allows it. */
     const struct deferred *deferred;
-    /* If set, the body is still to be written (encoder.h). Only rest_encode_response sets it. */
+    /* If set, the body is still to be written (encoder.h). Only rest_encode_response and
+     * rest_respond_services set it. */
     struct encoder *encoder;
 };
 

@@ -26,6 +26,21 @@ void response_cache_clear(struct response_cache *all)
     CHECK(all->bytes == 0);
 }
 
+/* Enforces RESPONSE_CACHE_BYTES. The largest response is exempt, because it is the most costly to
+ * build again, and may exceed the limit by itself. */
+static void trim(struct response_cache *all)
+{
+    const struct response_cache_entry *largest = &all->items[0];
+    for (size_t i = 1; i < CACHED_RESPONSES_MAX; i++)
+        if (size_of(&all->items[i]) > size_of(largest))
+            largest = &all->items[i];
+    if (all->bytes - size_of(largest) <= RESPONSE_CACHE_BYTES)
+        return;
+    for (size_t i = 0; i < CACHED_RESPONSES_MAX; i++)
+        if (&all->items[i] != largest)
+            clear_entry(all, &all->items[i]);
+}
+
 /* Returns the entry for a key, evicting the least recently used entry if the key is not cached. */
 static struct response_cache_entry *find_or_evict(struct response_cache *all, struct alloc *alloc,
                                                   struct span question)
@@ -52,7 +67,7 @@ struct response_cache_entry *response_cache_acquire_entry(struct response_cache 
                                                           const uint64_t state[2], bool *old)
 {
     if (all->bytes > RESPONSE_CACHE_BYTES)
-        response_cache_clear(all);
+        trim(all);
     struct response_cache_entry *s = find_or_evict(all, alloc, question);
     all->bytes -= size_of(s);
     *old = !s->used || s->state[0] != state[0] || s->state[1] != state[1];

@@ -3,6 +3,7 @@
 #include "api/rest/rest.h"
 #include "api/rest/service/service.h"
 #include "base/check.h"
+#include "node/call/encode.h"
 #include "node/registry/partition.h"
 
 /* The state of one REST request for services. Allocated in the call's arena. */
@@ -52,13 +53,23 @@ static bool awaits_other_regions(const struct node *n, const struct service_requ
            registry_is_failover_data_loading(n, s->ns, s->name, s->tags, s->n_tags);
 }
 
+static void on_encoded(struct call *call, void *context, const struct encoded *result)
+{
+    struct http_answer *a = context;
+    a->body = result->body;
+    if (result->err == ERR_OK)
+        call_answer_http(call, a);
+    else
+        call_refuse_http(call, result->err, result->detail);
+}
+
 static void respond_from_catalog(struct call_request *request)
 {
     struct call *call = request->call;
     struct service_view view = { .catalog = registry_catalog(call->node),
                                  .may_read = may_read,
                                  .context = request };
-    struct http_answer a;
+    struct http_answer *a = ARENA_NEW(&call->arena, struct http_answer);
     if (!view.catalog || (awaits_other_regions(call->node, call->rest->service) &&
                           !registry_load_remote_catalogs(call->node))) {
         call_refuse_http(call, ERR_UNHEALTHY, "the list of services is being read");
@@ -70,9 +81,12 @@ static void respond_from_catalog(struct call_request *request)
         call_refuse_http(call, e, NULL);
         return;
     }
-    rest_respond_services(call->rest->service, &view, &call->arena, &a);
+    rest_respond_services(call->rest->service, &view, &call->arena, a);
     call->tells_age = request->consistency != CALL_STRICT;
-    call_answer_http(call, &a);
+    if (a->encoder)
+        call_run_response_encoder(call, a->encoder, on_encoded, a);
+    else
+        call_answer_http(call, a);
 }
 
 /* ---- writing ---- */

@@ -1,10 +1,24 @@
 /* Encodes REST responses about services: names, instances, health explanations and Prometheus
  * targets. */
+#include "api/http/encoder.h"
 #include "api/rest/rest_int.h"
 #include "api/rest/service/service.h"
 #include "base/check.h"
 #include "base/format.h"
 #include "base/redact.h"
+
+/* A copy of an instance, from which a worker thread can write its Prometheus target. */
+struct target {
+    struct span record, agent, ns, id, region;
+    uint16_t port;
+    enum catalog_status status;
+    struct target *next;
+};
+
+struct target_list {
+    struct encoder encoder;
+    struct target *first, **end;
+};
 
 struct response_writer {
     const struct service_request *ask;
@@ -13,6 +27,7 @@ struct response_writer {
     /* The region being listed; its name is empty for the local region. */
     struct catalog_region from;
     struct jsonw w;
+    struct target_list *targets; /* only for SERVICE_TARGETS */
 };
 
 /* ---- filtering ---- */
@@ -341,24 +356,24 @@ static void tags_label(struct response_writer *t, const struct catalog_record *r
     buf_close(&b);
 }
 
-static void write_target(struct response_writer *t, const struct catalog_instance *i)
+static void write_target(struct response_writer *t, const struct target *target)
 {
     struct jsonw *w = &t->w;
     struct catalog_record r;
-    catalog_read_instance_record(i, t->arena, &r);
-    struct span host = host_of(i, &r);
+    CHECK(catalog_decode_record(target->record, t->arena, &r));
+    struct span host = r.address.len ? r.address : target->agent;
     bool v6 = memchr(host.data, ':', host.len) != NULL;
-    struct span target =
-        arena_format_span(t->arena, v6 ? "[%.*s]:%u" : "%.*s:%u", SPAN_ARG(host), i->port);
+    struct span address =
+        arena_format_span(t->arena, v6 ? "[%.*s]:%u" : "%.*s:%u", SPAN_ARG(host), target->port);
     jsonw_object(w);
-    jsonw_put_texts(w, "targets", &target, 1);
+    jsonw_put_texts(w, "targets", &address, 1);
     jsonw_put_object(w, "labels");
     jsonw_put_text(w, "__meta_confman_service", r.name);
-    jsonw_put_text(w, "__meta_confman_ns", catalog_agent_namespace(i->agent));
-    jsonw_put_text(w, "__meta_confman_id", id_of(i, t->from.name, t->arena));
-    jsonw_put_string(w, "__meta_confman_health", catalog_status_text(catalog_instance_status(i)));
+    jsonw_put_text(w, "__meta_confman_ns", target->ns);
+    jsonw_put_text(w, "__meta_confman_id", target->id);
+    jsonw_put_string(w, "__meta_confman_health", catalog_status_text(target->status));
     jsonw_put_text_if_set(w, "__meta_confman_zone", r.zone);
-    jsonw_put_text_if_set(w, "__meta_confman_region", t->from.name);
+    jsonw_put_text_if_set(w, "__meta_confman_region", target->region);
     tags_label(t, &r);
     for (size_t k = 0; k < r.n_meta; k++)
         pair_label(t, &r.meta[k]);
@@ -366,11 +381,44 @@ static void write_target(struct response_writer *t, const struct catalog_instanc
     jsonw_object_end(w);
 }
 
-static void write_targets(struct response_writer *t, const struct catalog_service *s)
+/* The output is not much larger than the input, so the budget does not apply. */
+static struct encoded encode_targets(const struct encoder *e, size_t budget, struct arena *arena)
 {
-    for (uint32_t i = 0; s && i < s->instances.n; i++)
-        if (s->instances.items[i]->port && matches_query(t->ask, s->instances.items[i]))
-            write_target(t, s->instances.items[i]);
+    struct arena scratch;
+    struct response_writer t = { .arena = &scratch };
+    struct buf b;
+    (void)budget;
+    arena_open(&scratch, arena->alloc);
+    buf_open(&b, arena->alloc);
+    jsonw_open(&t.w, &b);
+    jsonw_array(&t.w);
+    for (const struct target *x = ((const struct target_list *)e)->first; x; x = x->next) {
+        write_target(&t, x);
+        arena_reset(&scratch);
+    }
+    jsonw_array_end(&t.w);
+    arena_close(&scratch);
+    return (struct encoded){ .body = arena_take(arena, &b) };
+}
+
+static void copy_targets(struct response_writer *t, const struct catalog_service *s)
+{
+    for (uint32_t k = 0; s && k < s->instances.n; k++) {
+        const struct catalog_instance *i = s->instances.items[k];
+        if (!i->port || !matches_query(t->ask, i))
+            continue;
+        struct target *x = ARENA_NEW(t->arena, struct target);
+        *x = (struct target){ .record = arena_copy(t->arena, kv_value(i->record)),
+                              .agent = arena_copy(t->arena, i->agent->text),
+                              .ns = arena_copy(t->arena, catalog_agent_namespace(i->agent)),
+                              .id = id_of(i, t->from.name, t->arena),
+                              .region = arena_copy(t->arena, t->from.name),
+                              .port = i->port,
+                              .status = catalog_instance_status(i) };
+        t->targets->encoder.input_bytes += sizeof(*x) + x->record.len + x->id.len;
+        *t->targets->end = x;
+        t->targets->end = &x->next;
+    }
 }
 
 /* ---- all services ---- */
@@ -415,6 +463,10 @@ void rest_respond_services(const struct service_request *ask, const struct servi
         http_build_error(ERR_REGION_UNKNOWN, NULL, arena, out);
         return;
     }
+    if (ask->verb == SERVICE_TARGETS) {
+        t.targets = ARENA_NEW(arena, struct target_list);
+        *t.targets = (struct target_list){ { .encode = encode_targets }, .end = &t.targets->first };
+    }
     buf_open(&b, arena->alloc);
     jsonw_open(&t.w, &b);
     jsonw_array(&t.w);
@@ -422,11 +474,12 @@ void rest_respond_services(const struct service_request *ask, const struct servi
         if (i)
             t.from = view->regions->items[i - 1];
         write_services(&t, ask->verb == SERVICE_NAMES     ? write_name
-                           : ask->verb == SERVICE_TARGETS ? write_targets
+                           : ask->verb == SERVICE_TARGETS ? copy_targets
                                                           : write_instances);
     }
     jsonw_array_end(&t.w);
     http_answer_set_body(out, 200, "application/json", &b, arena);
+    out->encoder = t.targets ? &t.targets->encoder : NULL;
 }
 
 void rest_respond_registration(const struct service_request *ask, struct arena *arena,

@@ -95,7 +95,8 @@ struct span rest_format_instance_id(const struct service_request *ask, struct ar
 /* Responds to a successful registration of a service instance. */
 void rest_respond_registration(const struct service_request *ask, struct arena *arena,
                                struct http_answer *out);
-/* Responds to a read-only query of the service catalog. */
+/* Responds to a read-only query of the service catalog. For Prometheus targets, the caller must run
+ * out->encoder to get the body. */
 void rest_respond_services(const struct service_request *ask, const struct service_view *view,
                            struct arena *arena, struct http_answer *out);
 
