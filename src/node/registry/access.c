@@ -6,7 +6,8 @@ struct call_resource registry_service_acl_resource(enum call_verb verb, struct s
                                                    struct span service, struct arena *arena)
 {
     struct span key = catalog_build_key(CATALOG_SERVICES, ns, service, SPAN_NONE, SPAN_NONE, arena);
-    key.len--; /* Drops the slash after the key's empty host component. */
+    /* The key ends in "SERVICE//". Drop one slash to get the prefix of the service's instances. */
+    key.len--;
     return call_acl_resource_for_prefix(verb, key, arena);
 }
 

@@ -25,8 +25,8 @@ static void retire(void *context, const struct catalog_instance *i)
         r->writes += replica_propose_txn(r->node, &t) == ERR_OK;
 }
 
-/* Proposes new hashes for the namespaces whose list of services has changed. After a proposal, it
- * does nothing until that write is applied or a second has passed. */
+/* Proposes a new hash for each namespace whose list of services has changed. To avoid duplicate
+ * proposals, it then does nothing until that write is applied or a second has passed. */
 void registry_write_service_list_hashes(struct node *n)
 {
     struct registry *d = n->state.registry;

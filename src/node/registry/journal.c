@@ -60,8 +60,8 @@ static void load(struct node *n, struct span all)
     slog(damaged ? SLOG_WARN : SLOG_INFO, "read the journal of provisional registry writes",
          "entries=%zu damaged_blocks=%zu",
          provisional_get_stats(registry_get_provisional_writes(n))->entries, damaged);
-    /* Set a merge count that never matches, so that the next write replaces the whole file. That
-     * removes a partly written batch at its end. */
+    /* Force the next write to replace the whole file, which may end in a partly written batch. The
+     * file is replaced whenever this count differs from the current number of merges. */
     journal_of(n)->merges = UINT64_MAX;
 }
 
@@ -162,7 +162,7 @@ static void done(struct job *job)
     if (j->err != ERR_OK && due)
         slog(SLOG_ERROR, "provisional registry writes cannot be stored", "error=%s",
              slog_quote(j->why));
-    /* Take the list's head each time, because a callback may end other waiting calls. */
+    /* Do not iterate with a saved next pointer, because a callback may remove other entries. */
     for (struct journal_wait *w; (w = due) != NULL;) {
         registry_journal_cancel_wait(w);
         w->stored(w, j->err);

@@ -142,22 +142,23 @@ static void receive_entries(struct node *n, struct partition_peer *p, const stru
     p->copied = j->last;
 }
 
-/* True if a peer's reports of write ages may have been delayed by a network partition. TCP delivers
- * buffered frames when the partition heals, and a late "accepted 1 s ago" would make an old write
- * look newer than our provisional writes.
+/* True if frames from a peer may have been held up by a network partition, and so cannot be trusted
+ * to say how long ago the peer accepted a write. TCP delivers buffered frames when the partition
+ * heals. A late "accepted 1 s ago" would make an old write look newer than our provisional writes.
  *
- * `round_trip_ms` is a point in time: when we sent the last request that the peer has answered. If
- * that was after the partition, all delayed frames have already arrived. */
+ * `round_trip_ms` is the time at which we sent the last request that the peer has answered. If we
+ * sent it after the partition ended, all delayed frames have already arrived. */
 static bool may_be_delayed(struct node *n, int64_t round_trip_ms)
 {
     return !registry_has_no_provisional_writes(n) &&
            (round_trip_ms <= state(n)->no_leader_ms || round_trip_ms <= state(n)->no_quorum_ms);
 }
 
-/* True if the frame is an unsolicited age report that must be dropped. Such a report says how long
- * ago the peer accepted a write. If a partition has delayed the report, it makes the write look too
- * new. It is dropped only if merge.c will learn the age anyway, because its age query includes that
- * write or has not been built yet. */
+/* True if the frame is an age report ("I accepted this write 1 s ago") that must be dropped. A
+ * report that a partition has delayed makes the write look too new.
+ *
+ * A report is dropped only if we did not request it and merge.c will get the age anyway. That is
+ * the case if merge.c has already asked about the write, or has yet to send its query. */
 static bool has_delayed_ages(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     if (f->type != PEER_ARRIVALS || f->arrivals.asked_ms)
@@ -214,12 +215,12 @@ static bool lacks_a_member(struct node *n)
     return false;
 }
 
-/* Records when a client reported a check's status. Other members query this time to order the
- * report against their provisional writes.
+/* Records when a client reported a check's status. Before other members merge their provisional
+ * writes, they ask for this time to decide which report is newer.
  *
- * If some member is unreachable and the status is failing, the time is also broadcast at once,
- * because this member may stop before it is queried. A passing status is not broadcast. A delayed
- * frame would make it look newer than it is, so it could win over a later failure. */
+ * If the status is not passing and some member is unreachable, the time is also broadcast at once,
+ * because this member may stop before it is asked. A passing status is never broadcast: if the
+ * frame were delayed, the status would look newer than it is and could override a later failure. */
 void registry_record_check_update_time(struct node *n, const struct catalog_write *w,
                                        const struct catalog_key_parts *at, int64_t accepted_ms)
 {

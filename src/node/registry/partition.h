@@ -38,7 +38,7 @@ struct registry_journal {
 
 bool registry_journal_read(struct node *n); /* logs the reason and returns false on failure */
 void registry_journal_write(struct node *n);
-/* Calls w->stored once all entries so far are on disk. */
+/* Calls w->stored once all provisional writes accepted so far are on disk. */
 void registry_journal_await_sync(struct node *n, struct journal_wait *w);
 void registry_journal_cancel_wait(struct journal_wait *w);
 void registry_journal_stop(struct node *n);
@@ -53,7 +53,7 @@ struct merging {
     /* When this member sent its query to the other members. The query asks for the age of each
      * write that conflicts with one of this member's provisional writes. */
     int64_t since_ms;
-    uint64_t applied; /* this member's applied index when it asked its peers */
+    uint64_t applied; /* this member's applied index when it sent the query */
     size_t proposals; /* proposals in flight */
 };
 
@@ -109,9 +109,10 @@ bool registry_has_no_provisional_writes(const struct node *n);
 struct partition_peer *registry_find_partition_peer(struct node *n, uint64_t id);
 void registry_send_to_peer(struct node *n, uint64_t id, const struct peer_frame *f);
 void registry_broadcast_to_peers(struct node *n, const struct peer_frame *f);
-/* Records the time at which a normal (not provisional) registry write was accepted, so that a later
- * merge can order it against provisional writes. `unchanged` is true if the write changed nothing.
- * Its age is then sent directly to the other members. */
+/* Records when this member accepted a normal (not provisional) registry write. A later merge uses
+ * the time to decide whether this write or a provisional one is newer. `unchanged` is true if the
+ * write changed nothing. Such a write leaves no trace in the log, so its age is sent directly to
+ * the other members. */
 void registry_record_write_time(struct node *n, const struct catalog_write *w,
                                 const struct catalog_key_parts *at, int64_t accepted_ms,
                                 bool unchanged);

@@ -140,7 +140,7 @@ static bool turn(struct node *n)
         return false;
     if (!catalog_is_ready(d->catalog) && rebuild(n))
         return true;
-    /* True requests another iteration, which sends the queued frames. */
+    /* If frames were queued, return true to run another loop iteration, which sends them. */
     return heartbeat_flush_to_members(n);
 }
 

@@ -117,8 +117,9 @@ void registry_on_heartbeat(struct node *n, const struct catalog_instance *i);
  * provisionally registered. In that case the caller must not use the pointer `i` again. */
 bool registry_on_probe_result(struct node *n, const struct catalog_instance *i,
                               const struct catalog_probe_report *f);
-/* Call every second on each member. Provisional writes can raise this member's blocking-query
- * indexes above those of the other members; this proposes writes that make them equal again. */
+/* Proposes writes that make the blocking indexes (X-Consul-Index) equal on all members again.
+ * Provisional writes can raise this member's indexes above those of the others. Call it every
+ * second on each member. */
 void registry_resync_blocking_query_indexes(struct node *n);
 /* Call these two functions only on the leader, once the catalog is ready. */
 void registry_write_service_list_hashes(struct node *n);

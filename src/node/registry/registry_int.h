@@ -39,8 +39,8 @@ struct service_feeds {
 };
 void service_feeds_open(struct node *n);
 void service_feeds_close(struct node *n);
-/* Marks the subscriptions affected by the last change of `c`, which may be a copy of another
- * region's catalog. */
+/* Marks the service feeds that must send an update after the last change to catalog `c`. `c` is the
+ * local catalog or a copy of another region's. */
 void service_feeds_mark_changed(struct node *n, const struct catalog *c);
 void service_feeds_mark_all_changed(struct node *n);
 bool service_feeds_send_updates(struct node *n);
@@ -56,7 +56,8 @@ struct registry {
     struct service_counts counted, counting; /* last complete pass, and current pass */
     struct buf counted_to;
     struct service_feeds feeds;
-    /* The value of registry_clock_ms, and the time when it was last advanced. */
+    /* `clock_ms` is the clock for health checks (registry_clock_ms). `clock_read_ms` is the time at
+     * which that clock was last advanced. */
     int64_t clock_ms, clock_read_ms;
     /* Heartbeats received in this loop iteration, to be sent to the other members. */
     struct buf heartbeats;
@@ -65,7 +66,7 @@ struct registry {
     /* Copies of the other regions' catalogs (regions.c); NULL if this cluster is not a region. */
     struct remote *remote;
     bool state;     /* false while a checkpoint replaces the store */
-    bool lists_due; /* the hash of a service list may have changed */
+    bool lists_due; /* the hashes of the service lists must be recomputed */
     int64_t lists_again_ms;
     struct buf retired;      /* where housekeeping.c continues its scan of the catalog */
     struct alloc alloc;      /* allocator of the catalog */

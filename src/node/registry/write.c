@@ -19,7 +19,8 @@ struct registry_work {
     struct loop_timer timer;
     struct journal_wait stored;
     int64_t began_ms, accepted_ms, stamp;
-    /* True after the one retry that removes a duplicate registration of the instance ID. */
+    /* True if the write was run again because a concurrent request had registered the same instance
+     * ID under another service. That happens at most once. */
     bool replanned;
     /* True if a heartbeat is writing only the check's new output. The heartbeat succeeds even if
      * that write fails. */
@@ -81,8 +82,8 @@ static enum err plan(struct registry_work *w, struct txn *out)
     return catalog_build_write_txn(&x, &w->ask, out);
 }
 
-/* Records a heartbeat, since a write or an unchanged status report shows that the instance is
- * alive. */
+/* Records a heartbeat for the TTL checks that the write `a` concerns. A registration or a status
+ * report shows that the instance is alive, even if it changes nothing. */
 static void record_heartbeat(struct node *n, const struct catalog_write *a)
 {
     size_t at = 0;
@@ -133,9 +134,9 @@ static void add_to_journal(struct registry_work *w)
     static const char *const names[] = { "key" };
     struct node *n = w->call->node;
     struct provisional_origin origin = { w->request->user, w->accepted_ms, w->stamp };
-    /* Record that a quorum was missing. This must be done here, because a short partition can heal
-     * before this member notices that it has lost its leader. Skip it if the write is provisional
-     * only so that it does not overtake earlier provisional writes of its instance. */
+    /* Record that there was no quorum, because a short partition can heal before this member
+     * notices that it has lost its leader. There is one exception: with a working quorum, a write
+     * is also provisional if it must queue behind provisional writes of the same instance. */
     if (!provisional_has_writes_for_instance(registry_get_provisional_writes(n), &w->ask) ||
         !replica_is_caught_up(n))
         n->state.registry->partition->no_quorum_ms = loop_lasting_ms();
@@ -176,9 +177,9 @@ static enum err check_provisional(struct registry_work *w, const struct txn *t)
 }
 
 /* True if a check update should be journaled although it does not change the status on this member.
- * Members on the other side of the partition may have a different status, so the answer is usually
- * yes. It is no once the journal is a tenth full. It is also no for "passing" with a short TTL,
- * because the client will soon send that again. */
+ * Normally it should, because members on the other side of the partition may have a different
+ * status. It is skipped to save space once the journal is a tenth full. A "passing" update with a
+ * short TTL is skipped too, because the client will soon repeat it. */
 static bool journals_repeat(const struct registry_work *w)
 {
     enum { LONG_TTL_MS = 60000, SHARE = 10 };
@@ -292,9 +293,9 @@ static void refused(struct call_request *request, enum err e)
 static void succeed(struct registry_work *w, bool repeat)
 {
     struct node *n = w->call->node;
-    /* Forget the instance record if the `revise` callback built it from the stored instance. It may
-     * contain checks that the client did not send, and pointers into the stored version that this
-     * write has just replaced. */
+    /* Do not pass on an instance record that the `revise` callback built from the stored instance.
+     * It may contain checks that the client did not send. It may also point into the stored version
+     * that this write has just replaced. */
     if (w->revise)
         w->ask.record = NULL;
     if (w->ask.op != CATALOG_CHECK_UPDATE && registry_allows_provisional_writes(n) &&
@@ -344,10 +345,10 @@ static void commit(struct registry_work *w, const struct txn *t)
     call_commit(&w->commit, &r);
 }
 
-/* True if this member's state is recent enough to handle the heartbeat. If not, records the
- * heartbeat's time and waits for a read index, because another member may have changed the check's
- * status. An up-to-date leader skips the wait for the common case, a heartbeat that reports
- * "passing". */
+/* True if this member's state is recent enough to handle the heartbeat. Otherwise, records the
+ * heartbeat's time and waits for a read index, because the check's status may have been changed
+ * through another member. An up-to-date leader does not wait if the heartbeat reports "passing",
+ * which is the common case. */
 static bool heartbeat_is_current(struct registry_work *w)
 {
     struct node *n = w->call->node;
@@ -403,8 +404,8 @@ static void run(struct call_request *request)
         commit(w, &t);
         return;
     }
-    /* Pass a read barrier before responding. Normally the compares of the transaction detect that
-     * the local state was stale, but here there is no transaction to commit. */
+    /* There is nothing to write, but that conclusion may rest on stale state. No transaction will
+     * check it with compares, so pass a read barrier before responding. */
     if (!heartbeat &&
         !call_read_barrier(request, may_be_provisional(w) ? CALL_AVAILABLE : CALL_STRICT))
         return;

@@ -6,8 +6,8 @@
 
 enum {
     PENDING_MS = 10000, /* a table change may be pending this long without an alarm */
-    /* Delay before the alarm for a one-way link. It leaves time to give up on one member and dial
-     * the next. */
+    /* How long the link to a region may work in only one direction before an alarm is raised. This
+     * leaves time to give up on one of the region's members and dial the next. */
     ONE_WAY_MS = 2 * REGION_AWAY_MS,
 };
 
@@ -131,8 +131,8 @@ static void raise_seal_alarm(struct region *r, const struct remote *x)
             r, TROUBLE_SEAL, x->name,
             "%s has another seal key, or its leader has not been unsealed since the seal changed",
             x->channel.name);
-    /* A sealed member raises the alarm only if it is the leader. A sealed follower cannot tell
-     * which of the two regions has the wrong key. */
+    /* If this member is sealed, blame our own region, but only on the leader. A sealed follower
+     * cannot tell which of the two regions has the wrong key. */
     else if (replica_is_leader(r->n))
         region_alarms_raise(r, TROUBLE_SEAL, self,
                             "The leader of %.*s is sealed: it lacks the current seal key",

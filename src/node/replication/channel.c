@@ -60,8 +60,9 @@ static uint8_t newest_version(const struct region *r)
     return r->n->machine.level >= MACHINE_LEVEL_REGIONS ? FEED_VERSION : FEED_VERSION_MIN;
 }
 
-/* Returns the oldest protocol version that a peer may use. It rises as soon as an upgrade of the
- * region table is proposed, because older regions cannot read the new format. */
+/* Returns the oldest replication protocol version that we accept from a peer. The minimum rises as
+ * soon as an upgrade of the region table's format is proposed, because older regions cannot read
+ * the new format. */
 static uint8_t oldest_version(const struct region *r)
 {
     const struct region_table *next = regions_proposed_table(r->n->machine.regions);

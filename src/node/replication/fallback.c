@@ -39,7 +39,7 @@ struct channel *fallback_choose(struct region *r, const struct region_info *regi
         struct fallback *b = find_or_open(r, region->name, region->urls[i]);
         b->needed_ms = deadline_ms > b->needed_ms ? deadline_ms : b->needed_ms;
         *connecting |= b->connecting;
-        /* The writer id shows that the member belongs to the region's active cluster. */
+        /* Check the writer id, so that no request goes to a cluster that is on standby. */
         if (b->channel.current && b->channel.origin == region->origin &&
             region_conn_queued_bytes(b->channel.line) < PEER_QUEUE_BYTES_MAX) {
             *tried |= UINT32_C(1) << i;
@@ -49,7 +49,8 @@ struct channel *fallback_choose(struct region *r, const struct region_info *regi
     return NULL;
 }
 
-/* The peer needs our writer id to accept requests. The age makes it ignore the other fields. */
+/* Sends a heartbeat with our writer id, without which the peer refuses our requests. The heartbeat
+ * claims to be infinitely stale (REGION_NEVER_MS), so that the peer ignores its other fields. */
 static void send_heartbeat(struct region *r, struct fallback *b)
 {
     struct feed_heartbeat h = { .age_ms = REGION_NEVER_MS,

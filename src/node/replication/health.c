@@ -128,8 +128,8 @@ static void update_and_log(struct region *r, struct verdict *v, struct span name
              SPAN_ARG(name), names[v->standing.health], slog_quote(v->standing.reason));
 }
 
-/* True if a healthy region is catching up only because a prefix was newly shared. Such a region
- * keeps its client traffic. */
+/* True if a healthy region reports that it is catching up, but only to copy a newly shared prefix.
+ * Clients continue to be sent to such a region. */
 static bool joins_a_prefix(const struct verdict *v, uint8_t state, struct region_health_status s)
 {
     return v->served && v->standing.health <= REGION_IS_DEGRADED && state == FEED_JOINING &&

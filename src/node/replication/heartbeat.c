@@ -8,7 +8,7 @@
 enum {
     /* Maximum round trip for measuring a peer's clock; a slower heartbeat is too imprecise. */
     CLOCK_ROUND_TRIP_MS_MAX = 1000,
-    /* After a restart, a region that has lagged for this long gets client traffic anyway. */
+    /* A restarted region gets no client traffic while it catches up, but at most for this long. */
     BEHIND_MS_MAX = 60000,
     PREFERRED_MS = 3 * HEARTBEAT_MS,
 };
@@ -84,8 +84,9 @@ static void send_vectors(struct region *r, struct channel *c)
     }
 }
 
-/* Reports the write progress of the regions that the peer has no contact with. The peer receives
- * their records through this region, and needs the progress to know how stale its copy is. */
+/* Tells the peer the newest record number of each region that the peer cannot reach. The peer
+ * receives those regions' records through us, and needs the numbers to compute how stale its copy
+ * is. */
 static void send_progress_of_others(struct region *r, struct channel *c)
 {
     const struct region_table *t = region_active_table(r);
@@ -164,9 +165,10 @@ void region_heartbeat_send(struct region *r, struct channel *c)
 
 /* ---- receiving ---- */
 
-/* Returns the region whose state is taken from this connection's heartbeats, or NULL if they are to
- * be ignored. Inbound connections are ignored while our outbound one works. Otherwise the region's
- * state would flip between the reports of its different members. */
+/* Returns the remote region whose state we update from this connection's heartbeats, or NULL to
+ * ignore them. While our outbound connection to a region works, we ignore its inbound connections.
+ * They come from different members, whose reports could make the region's state flip back and
+ * forth. */
 static struct remote *represented_region(const struct region *r, const struct channel *c)
 {
     struct remote *x = c->member ? NULL : remote_region_find(r, span_text(c->name));

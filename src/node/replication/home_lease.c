@@ -28,7 +28,9 @@ enum {
      * delays writes, and does not affect the region's health. */
     LOST_AFTER_MS = 2000,
     FENCED_REGIONS_MIN = 3,
-    FIRST_CONTACT_MS = 2000, /* how long a member that starts waits for silent regions */
+    /* How long a starting member delays writes as a home region while it waits for the first
+     * heartbeat of each other region. */
+    FIRST_CONTACT_MS = 2000,
 };
 
 /* Returns a hash of the prefixes that have `home` as their home region in this member's state, or 0
@@ -109,9 +111,9 @@ static bool awaits_rollback_check(struct region *r)
         awaits = awaits ||
                  (x->ever_heard ? !x->saw_no_rollback && remote_region_is_alive(r, x) : starting);
     }
-    /* Do not make writes wait for this check if the cluster is on standby, or must first get a new
-     * id for its replication records. In both cases writes are refused anyway, with a more specific
-     * error. */
+    /* Writes wait until the other regions have confirmed that our disk was not rolled back. Skip
+     * the wait if the cluster is on standby or needs a new writer id, because writes are then
+     * refused anyway, with a more specific error. */
     return (awaits || !r->first_tick_ms) && !standby_mode_is_on(r) &&
            !regions_writer_id_change_reason(r->n->machine.regions) &&
            hash_homes(r, region_own_name(r), region_own_name(r));

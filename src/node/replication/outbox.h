@@ -8,8 +8,8 @@
 #include "core/region/region.h"
 #include "node/replication/spool.h"
 
-/* The outbox keeps each record's cumulative hash for this multiple of the record's own retention
- * time, and at least until all regions have the record. */
+/* The outbox keeps a record's chain hash this many times longer than the record itself, and at
+ * least until all regions have the record. */
 enum { OUTBOX_CHAINS_LONGER = 10 };
 
 struct outbox_stream {
@@ -25,10 +25,9 @@ struct outbox {
     VEC(struct outbox_stream) streams;
 };
 
-/*
- * Recovers the files in the directory. If a writer's stored records end before its last applied
- * record, they may be from a different history, and are dropped.
- */
+/* Loads the outbox from its directory at startup. If the files of a stream end before the last
+ * record that `state` has applied, they may belong to a forked history, so that stream is
+ * emptied. */
 void outbox_recover(struct outbox *o, const struct region_state *state);
 void outbox_close(struct outbox *o); /* syncs, and waits for the worker */
 

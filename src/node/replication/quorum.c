@@ -14,7 +14,7 @@ struct region_quorum_request {
     void *context;
 };
 
-/* A poll from another region that is waiting for our vote. */
+/* Another region's request for our vote on a GLOBAL_QUORUM request, queued until we can answer. */
 struct poll {
     struct proposer reader;
     uint64_t channel, id, epoch;
@@ -104,9 +104,9 @@ static void on_read_index(struct waiter *t, enum err e)
     region_schedule_work(p->reader.room, 0);
 }
 
-/* Queues another region's request for our vote on a GLOBAL_QUORUM request. In the protocol's
- * catch-up round (core/region/quorum.h), this member answers for its whole region, so it waits for
- * a read index before it votes. */
+/* Queues another region's request for our vote on a GLOBAL_QUORUM request. In the catch-up round
+ * (core/region/quorum.h), our vote reports the state of this whole region. This member may be
+ * lagging, so it first waits for a read index. */
 void replication_on_quorum_vote_request(struct region *r, const struct channel *c,
                                         const struct feed_poll *f)
 {

@@ -29,15 +29,15 @@ struct stream_receiver {
      * bytes. */
     struct buf queue;
     size_t head;
-    /* Numbers of the last record proposed and the last one received; `chain` is the cumulative hash
-     * of all received records. */
+    /* `logged` is the number of the last record proposed, and `received` that of the last record
+     * received. `chain` is the chain hash of all received records. */
     uint64_t logged, received, chain;
     /* `credit` is the flow-control window; `granted` is how many bytes the source may still
      * send. */
     int64_t credit, granted;
-    /* Record numbers, used while this member is out of space. `examined` is the last queued record
-     * that was searched for an emergency write (core/reserve). `emergency` is the last one that
-     * holds such a write. */
+    /* These record numbers are used while this member is out of space. The queue has been searched
+     * for emergency writes (core/reserve) up to record `examined`. The last one found is in record
+     * `emergency`. */
     uint64_t examined, emergency;
     struct region_relay relay;
     enum alarm_kind trouble;
@@ -270,10 +270,11 @@ static bool pause_for(struct stream_receiver *in, enum alarm_kind trouble, uint6
     return false;
 }
 
-/* True if there is space to propose records received from other regions. A full region must still
- * accept emergency writes (core/reserve). It cannot apply only those, because records cannot be
- * skipped and may depend on other streams. So it accepts all records, up to RESERVE_BYTES in total,
- * until the last queued emergency write is in the log. */
+/* True if there is space to propose records received from other regions.
+ *
+ * A full region must still accept emergency writes (core/reserve). It cannot pick out the records
+ * that hold them, because records must be applied in order and may depend on other streams. So
+ * while an emergency write is queued, it accepts every record, up to RESERVE_BYTES in total. */
 static bool has_space(const struct region *r)
 {
     const struct intakes *all = &r->intakes;

@@ -39,9 +39,9 @@ enum err region_propose_command_with_cluster_id(struct region *r, struct region_
         c.number = region_sync_find_possibly_diverged_groups(r->sync, c.bytes);
     c.cluster = r->n->header.cluster_id;
     c.proof = secrets_seal_key_fingerprint(r->n, federation);
-    /* `proof` is the seal key's fingerprint. It is 0 without a seal key, which means "unknown" and
-     * passes every check. A joining cluster without a seal key must be refused by regions that have
-     * one, so it uses 1, which matches no key. */
+    /* A seal key fingerprint of 0 means "unknown" and passes every check. But regions that have a
+     * seal key must refuse a joining cluster that has none. Such a cluster therefore sends 1, which
+     * matches no key. */
     if (!c.proof && c.kind == REGION_DO_GOSSIP && !region_active_table(r))
         c.proof = 1;
     return region_propose_command(r, &c, t);
@@ -226,10 +226,10 @@ static bool is_low_on_space(const struct node *n)
  * MACHINE_LEVEL_RECOVERY on, the values that the comparison needs are also saved outside the
  * history.
  *
- * The check looks only at the applied state, and not at pending log entries. That is safe once the
- * leader has applied all entries of earlier terms. A leader proposes a comparison's steps only
- * after applying its start, so every pending step belongs to a comparison that the applied state
- * already shows. */
+ * It is enough to check the applied state, once the leader has applied all entries of earlier
+ * terms. A leader proposes the steps of a comparison only after it has applied the comparison's
+ * start. No pending log entry can therefore belong to a comparison that the applied state does not
+ * show. */
 static enum err admit_compaction(struct node *n, int64_t revision)
 {
     if (revision > kv_revision(n->machine.kv) && replica_is_leader(n) &&
@@ -265,8 +265,8 @@ static enum err admit_request(struct node *n, const struct request *q, bool *sta
         n->metrics.region_writes_fenced++;
         return ERR_REGION_FENCED;
     }
-    /* Request a replication timestamp even if `e` is an error. The state machine repeats the check
-     * when it applies the write, and may accept it then. */
+    /* Give the write an HLC timestamp even if the check above failed. The state machine repeats the
+     * check when it applies the write. If it passes then, the write needs the timestamp. */
     *stamped = true;
     return ERR_OK;
 }

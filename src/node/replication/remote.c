@@ -9,8 +9,10 @@ enum {
     /* How long to stay connected to a region that knows it was removed, so that the response to its
      * removal request can be delivered. */
     FAREWELL_MS = 30000,
-    /* How long to stay with a member that reports stale state. It needs a tick to decline its
-     * requests, and the next member must be connected before the region counts as away. */
+    /* How long to stay connected to a remote member that reports stale state, before dialing
+     * another. The member needs one tick to decline the requests that we forwarded to it. The limit
+     * is below REGION_AWAY_MS, so that we reach the next member before the region counts as
+     * away. */
     STALE_MS = 2000,
     SILENCE_MS = 10000, /* a silent connection is closed after this, even if TCP is alive */
 };

@@ -35,7 +35,9 @@ int64_t region_ms_since_heartbeat(const struct node *n, struct span name);
  * writes older than the result have been applied here. */
 int64_t region_staleness_ms(const struct node *n, struct span name, uint32_t group);
 int64_t region_round_trip_us(const struct node *n, struct span name); /* -1 if unknown */
-/* Adds a put to `t` that raises the alarm `lost` for the local override of the flag at `key`. */
+/* Adds to `t` a put that raises the alarm `lost`. The alarm says that this region's override of the
+ * flag `key` has ended, because the home region deleted the flag (`deleted`) or switched it on
+ * again. */
 void region_report_lost_override(struct node *n, struct txn *t, struct span key, bool deleted);
 /* True if --region-trust-strict is set and this region's copy of the users and roles cannot be
  * trusted. That is the case if the copy is older than --region-trust, or this region has been
@@ -258,9 +260,9 @@ unreplicated_writes_query_start(struct node *n, struct span region, size_t write
 /* Cancels the inquiry. Its callback will not be called. */
 void unreplicated_writes_query_cancel(struct node *n, struct unreplicated_writes_query *q);
 
-/* Writes a replicated marker that records that the conflict stored under the key `name` is
- * resolved. If a restore from backup later brings the conflict back, it is then deleted again. Pass
- * false for `has_result` if the key may not have its resolved value in this region yet, because
- * another region did the restore. */
+/* Records that the conflict stored under the key `name` is resolved, by writing a marker that is
+ * replicated to the other regions. If restoring a backup later brings the conflict back, the marker
+ * causes it to be deleted again. Pass false for `has_result` if another region resolved the
+ * conflict, so that the resulting value may not have arrived here yet. */
 void region_replicate_conflict_resolution(struct node *n, struct span name,
                                           const struct region_conflict *c, bool has_result);

@@ -27,7 +27,7 @@ enum alarm_kind {
     TROUBLES
 };
 
-/* A subscription by another region's leader to one writer's records, served by this member. */
+/* The sending side of one replication stream, to which another region's leader has subscribed. */
 struct stream_sender {
     uint64_t id, origin, sent;
     uint32_t group;
@@ -59,8 +59,8 @@ struct channel {
     /* True if the peer reports that it has not heard from an active cluster of our region for
      * REGION_AWAY_MS. Only used while this cluster is on standby. */
     bool misses_us;
-    /* Since when the peer has been reporting contact with another cluster that claims to be our
-     * region; 0 if it reports none. Used while this cluster is on standby. */
+    /* The time since which the peer has been reporting contact with another cluster that acts as
+     * our region, or 0 if it reports none. Only used while this cluster is on standby. */
     int64_t hears_us_ms;
     bool recovering;       /* the peer's last heartbeat had the state FEED_RECOVERING */
     int64_t delay_ms;      /* upper bound on the heartbeat's transit time */
@@ -86,8 +86,9 @@ struct progress {
     struct region_vector has;
     struct region_record_id told; /* the last record that the region had written at told_ms */
     int64_t told_ms;
-    /* A target for measuring staleness: the other region's newest record as of `awaited_ms`. Once
-     * this member has applied that record, `complete_ms` advances to `awaited_ms`. */
+    /* Used to measure staleness. `awaited` was the other region's newest record at the time
+     * `awaited_ms`. Once this member has applied that record, it has all that the region wrote
+     * until then, so `complete_ms` advances to `awaited_ms`. */
     struct region_record_id awaited;
     int64_t awaited_ms;
     int64_t complete_ms; /* everything the region wrote before this time is applied here */
@@ -99,7 +100,7 @@ struct progress {
 
 struct verdict {
     struct region_health_status standing;
-    enum region_health found; /* the health before smoothing, unchanged since found_ms */
+    enum region_health found; /* the latest observed health, first seen at found_ms */
     int64_t found_ms, not_before_ms;
     /* True once the region has been healthy enough for traffic. Before that, its health may improve
      * without the usual delay against flapping. */
@@ -112,9 +113,9 @@ struct remote {
     char url[REGION_URL_MAX + 1];
     size_t next_url;
     int64_t heard_ms; /* last heartbeat; initially when we began connecting */
-    /* When a heartbeat last arrived on our outgoing connection, or when contact with the region
-     * resumed after a silence. If this time falls far behind heard_ms, the link works in only one
-     * direction. */
+    /* When a heartbeat last arrived on the connection that we dialed. It is also reset when a
+     * silent region is heard again. If it falls far behind heard_ms, the region can connect to us
+     * but we cannot connect to it. */
     int64_t reached_ms;
     int64_t listed_ms;  /* when the table last listed the region */
     int64_t relayed_ms; /* when the region's table was last relayed by a third region, or 0 */
@@ -124,8 +125,8 @@ struct remote {
      * alarm when either count grows. */
     uint64_t lost, left_behind;
     bool ever_heard, takes_homes;
-    /* True once we have checked with this remote region that our disk was not rolled back. After a
-     * rollback, it would have records from our region that this member lacks. */
+    /* True once this remote region is known to have none of our own records that this member lacks.
+     * Such records would mean that our disk was rolled back. */
     bool saw_no_rollback;
     /* When the region's confirmation of our home lease expires (home_lease.c). */
     int64_t confirmed_until_ms;
@@ -154,13 +155,15 @@ struct intakes {
     /* Index in `all` of the receiver that proposes its records first; rotates for fairness. */
     size_t first;
     size_t reserve_used_bytes; /* bytes proposed since this member ran out of space */
-    bool stale; /* resubscribe from the last applied records once no proposal is in flight */
+    /* If true, all streams restart after their last applied record, as soon as no proposal is in
+     * flight. */
+    bool stale;
     int64_t not_before_ms;
 };
 
 struct fence {
-    /* True if we know the clocks of enough peers to form a majority without our own; the limits
-     * below are then valid. */
+    /* True if we know enough peers' clocks to outvote our own. Only then are `low_ms` and `high_ms`
+     * valid. */
     bool known;
     /* Lower limit for the offset between our wall clock and our monotonic clock. Below it, our wall
      * clock is too far behind the peers' clocks. */
@@ -172,8 +175,8 @@ struct fence {
 };
 
 struct standby {
-    /* This cluster's obsolete writer id (the id under which it numbered its replication records).
-     * It is 0 until a newer region table shows that this region now writes under another id. */
+    /* The writer id that this cluster used before another cluster replaced it as this region. It is
+     * 0 until a newer region table shows that the region has a different writer id. */
     uint64_t replaced;
     /* The name of a region that has reported a rival, which is another cluster that claims to be
      * our region. Empty if there is no such report. */
@@ -199,9 +202,11 @@ struct trust {
     bool known;          /* true if current_ms is valid */
     bool refuses;        /* the result of region_auth_is_stale at the last tick */
     int64_t current_ms;  /* when the users and roles were last current, from loop_lasting_ms */
-    int64_t complete_ms; /* the replication progress time from which current_ms was last advanced */
-    /* The revision of the stored time (see replicated_auth_persist_sync_time) when it was last
-     * applied to current_ms. */
+    /* The time up to which replication was complete when current_ms was last computed. Used to
+     * compute current_ms only once for each such time. */
+    int64_t complete_ms;
+    /* The revision of the key written by replicated_auth_persist_sync_time, as of its last use.
+     * Used to update current_ms only once for each stored time. */
     int64_t revision;
 };
 
@@ -230,7 +235,8 @@ struct unsaved_loss {
     enum data_loss_kind loss;
     char region[REGION_NAME_MAX + 1];
     uint64_t count;     /* number of lost replication records, or 0 if unknown */
-    bool counts_copies; /* some of them may be copies of a prefix's keys */
+    /* True if `count` may include records that only copy a prefix's existing keys. */
+    bool counts_copies;
     int64_t revision;   /* the store's revision when the loss was detected */
     int64_t retry_ms;
 };
@@ -278,7 +284,8 @@ struct region {
     uint64_t last_id;
     uint64_t term; /* the term in which this member leads, or 0 */
     uint64_t proof;
-    /* Values at the last check, to detect changes. */
+    /* The values that these counters had when last checked. A difference triggers the work that
+     * depends on them. */
     uint64_t version, jumps, auth_revision, repaired;
     uint8_t state; /* enum feed_state */
     bool running, working, sync_due, advanced, vectors_due;
@@ -380,8 +387,9 @@ void region_table_relay_on_frame(struct region *r, const struct channel *c,
                                  const struct feed_table_relay *f);
 /* True if the region is reachable, directly or through a third region. x may be NULL. */
 bool region_is_reachable(const struct region *r, const struct remote *x);
-/* True if region `x` is reachable for the region table change `c`. If `x` is reachable only through
- * a third region, that region must also be able to relay the records of the affected prefix. */
+/* True if region `x` is reachable well enough to make the region table change `c`. A route through
+ * a third region counts only if that region can also relay the records of the prefix that `c`
+ * changes. */
 bool region_is_reachable_for_table_change(const struct region *r, const struct remote *x,
                                           const struct region_change *c);
 
@@ -450,8 +458,9 @@ void standby_tick(struct region *r);
 /* Returns a region that keeps this standby cluster from becoming active, or an empty name. Each
  * other region must first report that it hears from no other cluster acting as our region. */
 struct span standby_find_region_that_blocks_takeover(struct region *r);
-/* True if region `name` has not reported yet, and no other region reports a second cluster that
- * acts as our region. */
+/* True if this standby cluster is waiting for region `name` to report that it sees no other cluster
+ * acting as our region. If some region does see such a cluster, the result is true only for the
+ * first region that does. */
 bool standby_awaits_region(struct region *r, struct span name);
 enum err standby_take_over(struct region *r, struct waiter *t);
 void standby_raise_alarms(struct region *r);
@@ -535,9 +544,9 @@ void region_explain_unreachable(struct region *r, const char *lead, struct span 
  * explanation is written to `detail`. */
 bool region_explain_if_change_replaces_region(struct region *r, const struct region_change *c,
                                               char *detail);
-/* True if `c`, a change to the list of regions that store a prefix, needs --force. It does if it
- * drops a region that stored the prefix and has been removed from the federation. The explanation
- * is written to `detail`. */
+/* True if the change `c` to the list of regions that store a prefix needs --force. That is the case
+ * if the list still has a region that was removed from the federation by force, because the change
+ * would drop that region. The explanation is written to `detail`. */
 bool region_explain_if_change_needs_force(struct region *r, const struct region_change *c,
                                           char *detail);
 
@@ -548,9 +557,9 @@ void data_loss_record_event(struct region *r, enum data_loss_kind loss, struct s
 /* Queues a data loss alarm if this cluster's disk was rolled back, or if the number of another
  * region's lost writes has grown since the last call. */
 void data_loss_detect(struct region *r);
-/* True if the newer region table in `gossip` must not be adopted yet. If adopting it would bring
- * back data that this region has deleted, a data loss alarm must be stored first. This function
- * queues that alarm. */
+/* True if adopting the newer region table in `gossip` must wait until a data loss alarm is stored.
+ * That is the case if the adoption would bring back data that this region has deleted. This
+ * function queues the alarm. */
 bool region_delay_new_table_for_data_loss_alarm(struct region *r, struct span gossip);
 /* Proposes to store the data loss alarms that data_loss_record_event has queued. Returns false
  * while an alarm about this region is not stored yet. Recovery must then wait, because it would

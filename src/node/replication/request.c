@@ -83,7 +83,8 @@ static void finish_with_answer(struct region *r, struct region_forwarded_request
         finish(r, f, a->status == STATUS_UNKNOWN ? ERR_TIMEOUT : ERR_REGION_UNREACHABLE, NULL);
 }
 
-/* Reports why the request was declined, unless a later attempt may have executed it. */
+/* Ends a request that no member has served. If a member declined it, that member's response is
+ * returned, unless a later attempt is unanswered and may have executed the request. */
 static void finish_failed(struct region *r, struct region_forwarded_request *f)
 {
     struct feed_frame frame;
@@ -312,7 +313,8 @@ void region_on_forwarded_response(struct region *r, uint64_t channel, const stru
     struct region_forwarded_request *f = at < r->forwardings.n ? r->forwardings.items[at] : NULL;
     if (!f || f->id != a->id || f->channel != channel)
         return;
-    /* `tried` is empty if the request stayed in this region, or if a relay chose the member. */
+    /* Try another member only if this one declined and we chose it ourselves. `tried` is 0 if a
+     * relay chose the member, or if the request stayed in this region. */
     if (!f->tried || !is_declined(a) || region_now_ms(r) >= f->deadline_ms) {
         finish_with_answer(r, f, a);
         return;

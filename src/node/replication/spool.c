@@ -12,7 +12,8 @@ enum block_state { BLOCK_OPEN, BLOCK_WRITING, BLOCK_STORED, BLOCK_LOADING, BLOCK
 
 struct block {
     uint64_t first, segment, offset;
-    uint32_t count, size, crc; /* truncating a block lowers count, but not size or crc */
+    /* `size` and `crc` describe the block as it was written. Truncation lowers only `count`. */
+    uint32_t count, size, crc;
     enum block_state state;
     int64_t wall_ms;
     struct buf entries; /* empty if the entries are only on disk */

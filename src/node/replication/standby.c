@@ -122,10 +122,10 @@ static int64_t reported_silence_s(struct region *r, const struct channel *c,
     uint64_t seconds = 0;
     if (!read_tables(r, c, &t, &next))
         t = *region_active_table(r);
-    /* We cannot read `silences` without the sender's version of the region table, because it is
-     * indexed by position in that table. A sender on standby never sends its table, so assume that
-     * it has no contact with our region. Otherwise regions that were all restored from backups
-     * would wait for each other forever. */
+    /* `silences` is indexed by position in the sender's region table, so we cannot read it without
+     * that version of the table. A sender on standby never sends its table. Assume that such a
+     * sender has no contact with our region; otherwise, if all regions were restored from backups,
+     * they would wait for each other forever. */
     if (t.epoch != h->epoch)
         return h->fault == FEED_STANDBY ? INT64_MAX : -1;
     if (h->age_ms > REGION_AWAY_MS && h->fault != FEED_STANDBY)

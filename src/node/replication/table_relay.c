@@ -81,9 +81,8 @@ bool region_is_reachable(const struct region *r, const struct remote *x)
 {
     if (!x || remote_region_is_alive(r, x))
         return x != NULL;
-    /* On a follower, which gets here in dry runs, only check that some third region could act as a
-     * relay. A follower cannot know when a relayed frame last arrived, because only the leader
-     * receives them. */
+    /* Only the leader receives relayed frames, so a follower cannot know when the last one arrived.
+     * A follower gets here in dry runs, and only checks that a relay exists. */
     if (!r->term)
         return can_relay(region_find_relay_to_target(r, x->name, 0));
     return x->relayed_ms && region_now_ms(r) - x->relayed_ms <= REGION_AWAY_MS;

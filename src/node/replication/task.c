@@ -103,8 +103,8 @@ static void rejoin_begin(struct region *r, struct region_admin_task_run *t)
         return;
     }
     if (c && r->sync_proposer.waiter.waiting)
-        /* Wait until the pending sync command is applied. It may drop tombstones, which would
-         * change the result of the next check. */
+        /* Wait until the pending command of core/region's sync is applied. It may drop tombstones,
+         * and the check below depends on which tombstones are left. */
         return;
     if (c && region_sync_new_table_would_undo_deletions(r->sync, buf_all(&c->word))) {
         EXPLAIN(t, "this region no longer remembers all that it deleted or revoked since the "

@@ -19,7 +19,8 @@ struct region_admin_task_run {
     task_step *step;   /* NULL once the task has ended */
     enum err proposed; /* the result of the task's last command */
     int64_t step_ms, not_before_ms, begun_ms;
-    uint64_t epoch, origin, repairs, repaired; /* values when the task began */
+    /* The table epoch, writer id and repair counters as they were when the task began. */
+    uint64_t epoch, origin, repairs, repaired;
     uint64_t refused, conflicts, exposed;      /* counters for a drill's report */
     struct span homes;
     struct region_result result;

@@ -213,8 +213,9 @@ static void change_switch(struct region *r, struct region_admin_task_run *t)
     }
 }
 
-/* Handles the refusal of a change by a region that lacks a part of a prefix. A small prefix is
- * copied within moments, so the change is first tried again. */
+/* Handles a table change that `region` refused because it has not finished copying a prefix. A
+ * small prefix is copied within moments, so the change is retried for RETRY_MS before the task
+ * fails. */
 static void await_copy(struct region *r, struct region_admin_task_run *t, struct span region)
 {
     EXPLAIN(t, "nothing was changed: %.*s has not finished copying a prefix; try again",
@@ -245,7 +246,7 @@ static void change_confirm(struct region *r, struct region_admin_task_run *t)
         EXPLAIN(t, "%.*s has refused: %s", SPAN_ARG(by), err_native_text(refused));
         region_admin_task_finish(t, refused);
     } else if (region_get_current_table_epoch(r) >
-               t->epoch) { /* another region's change came first */
+               t->epoch) { /* another region changed the table first */
         region_admin_task_set_step(r, t, task_change_begin);
     } else {
         EXPLAIN(t, "the change was withdrawn");

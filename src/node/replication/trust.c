@@ -91,8 +91,8 @@ static void follow_replication(struct region *r, struct region_key_placement pla
     int64_t at_ms = complete_ms(r, place.home, place.group);
     if (home_lease_is_required(r) && majority_ms < at_ms)
         at_ms = majority_ms;
-    /* Compute an age from each value of at_ms only once. region_now_ms stands still while the
-     * machine is suspended, so computing it again later could give too small an age. */
+    /* Convert each value of at_ms to an age only once. region_now_ms does not advance while the
+     * machine is suspended, so a second conversion after a suspend would give too small an age. */
     if (at_ms == NEVER_MS || at_ms == t->complete_ms)
         return;
     t->complete_ms = at_ms;
@@ -125,8 +125,8 @@ static void trust_update(struct region *r)
         return;
     struct region_key_placement place = region_get_key_placement(m->regions, REGION_OWN_RULE);
     follow_stored(r);
-    /* Ignore replication progress while this member lags, or this region may have lost its own
-     * writes. Progress then does not show that the users and roles are current. */
+    /* Replication progress shows that the users and roles are current only if this member is not
+     * lagging and this region has not lost any of its own writes. */
     if (place.home.len && region_local_staleness_ms(r->n) <= REGION_AWAY_MS &&
         !may_lack_own_writes(r) && !regions_local_region_is_joining_group(m->regions, place.group))
         follow_replication(r, place);

@@ -22,7 +22,9 @@ enum err region_propose_home_move(struct region *r, const struct region_home_mov
     if (clock_skew_blocks_writes(r))
         return ERR_REGION_CLOCK_SKEW;
     struct region_key_placement place = region_get_key_placement(r->n->machine.regions, m->prefix);
-    /* A removed home may have had authentication on, so all regions count then. */
+    /* A forced move is refused if authentication is off here but on in another region of the group.
+     * If the old home was removed, check all regions (group 1), because it may have had
+     * authentication on. */
     bool removed =
         place.home.len && region_find_index_by_name(region_active_table(r), place.home) < 0;
     uint32_t group = removed ? 1 : place.group;
@@ -143,9 +145,9 @@ static bool may_write_resolved(struct node *n)
            place.may == REGION_WRITABLE;
 }
 
-/* True if `key` has been in the same replication group as `marker`, the marker of a resolved
- * conflict, ever since the marker was written. A region that has the marker then also has the write
- * that resolved the conflict. */
+/* True if every region that has `marker`, which marks a conflict on `key` as resolved, also has the
+ * write that resolved the conflict. That holds if both keys have been in the same replication group
+ * since the marker was written. */
 static bool replicates_with_marker(struct node *n, struct span key, struct span marker)
 {
     const struct region_table *t = regions_current_table(n->machine.regions);
@@ -159,10 +161,13 @@ static bool replicates_with_marker(struct node *n, struct span key, struct span 
     return true;
 }
 
-/* True if this region has the value with which conflict `c` was resolved. The marker that says
- * "resolved" does not prove that: it reaches all regions, while the value may have been stored only
- * in regions that were lost. The conflict record in a backup is then the only copy of the value.
- * `result` is the marker's optional second field, the HLC time of the resolving write. */
+/* True if this region has the value with which conflict `c` was resolved, so that the conflict
+ * record can be deleted.
+ *
+ * The "resolved" marker alone does not prove this. The marker reaches all regions, but the value
+ * may have been stored only in regions that are now lost. A conflict record restored from a backup
+ * is then its only copy. `result` is the marker's optional second field, the HLC time of the
+ * resolving write. */
 static bool has_resolution(struct node *n, const struct region_conflict *c, struct span marker,
                            struct span result)
 {

@@ -23,9 +23,9 @@ void read_barrier_on_state_dropped(struct node *n)
     n->state.federation->push_token_revision = 0;
 }
 
-/* True if a read needs a read index because this member is staler than the read allows. Returns
- * false if there is no leader, because call_apply_read_consistency_level then rejects the read at
- * once. */
+/* True if a read must wait for a read index because this member exceeds the read's maximum
+ * staleness. Returns false if there is no leader, because call_apply_read_consistency_level then
+ * rejects the read at once. */
 static bool bounded_needs_leader(struct call *call)
 {
     return call->bounded && !call_is_within_max_staleness(call) && replica_leader_id(call->node);
@@ -50,16 +50,16 @@ static bool barrier_needed(const struct routing_call_state *probe)
         region_get_key_placement(n->machine.regions, probe->key).may == REGION_ELSEWHERE;
     if (forwarded || (call->regional && call->regional->from_here))
         return false;
-    /* A read with home consistency, or one for which this member is too stale, needs the newest
-     * region table. The key may have a new home region, or be replicated to more regions than we
-     * know. */
+    /* Wait if the read asks for home consistency, or if this member exceeds its maximum staleness.
+     * Such a read needs the newest region table, because the key may have a new home region or be
+     * replicated to more regions than we know of. */
     if (probe->reads && (level == CONSISTENCY_HOME || bounded_needs_leader(call)))
         return true;
     routing_update_caught_up_flag(n);
     bool starting = !n->state.federation->caught_up;
-    /* The key is known to be replicated between regions, so wait only in the two cases below. A
-     * request for a global quorum is safe even if our region table is outdated now, because its
-     * quorum is confirmed after the request has run, with the table of that time. */
+    /* Our region table shows the key as shared, so an old table rarely matters. Wait for a global
+     * quorum request only at startup, since its quorum is confirmed later against the table of that
+     * time. Also wait if the prefix's rule is changing and the client has seen a newer table. */
     if (probe->key.len)
         return (starting && level == CONSISTENCY_GLOBAL) ||
                (probe->arriving && session_token_has_newer_region_table(call));

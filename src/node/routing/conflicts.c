@@ -58,8 +58,9 @@ static void respond(struct call *call, struct json_response *a)
     conflicts_query_other_regions(call, arena_take(&call->arena, &a->body));
 }
 
-/* True if the key holds a copy of the winning write, made when its prefix's rule changed. Without
- * the original in its history, a region recognizes the copy by its time and author. */
+/* True if the key holds a copy of the write that won conflict `c`. When a prefix rule changes, the
+ * prefix's keys are replicated again as copies. This region may not have the original write in its
+ * history, so the copy is recognized by its time and author. */
 static bool holds_copy_of_winner(const struct machine *m, const struct region_conflict *c)
 {
     const struct region_table *t = regions_current_table(m->regions);
@@ -74,9 +75,10 @@ static bool holds_copy_of_winner(const struct machine *m, const struct region_co
            span_equal(kv_author(m->kv, first), c->won.author);
 }
 
-/* True if the key still holds the write that won the conflict. Two special cases count as well. If
- * a deletion won, its tombstone may have been dropped. If the winning region's disk was rolled
- * back, it has replicated the write again with a new record number but the same timestamp. */
+/* True if the key still holds the write that won the conflict. If a deletion won, a missing
+ * tombstone counts too, because tombstones are eventually dropped. So does a write with the same
+ * region and timestamp but another writer id, because a region replicates its writes again after a
+ * disk rollback. */
 static bool winner_is_current(const struct machine *m, const struct region_conflict *c)
 {
     struct region_key_metadata now = region_get_key_replication_metadata(m->region, c->key);
@@ -251,8 +253,9 @@ static void on_discarded(struct call_request *request, const struct reply *reply
     struct json_response a;
     call_detach_request(request);
     struct call *call = request->call;
-    /* True if the result of the resolution was produced in this region. A relayed discard does not
-     * count, because it may only be the cleanup after another region restored the conflict. */
+    /* `has_result` is true if this region is known to have the key's final value. That is not known
+     * for a discard that another region forwarded, because that region may have restored the
+     * conflict and only be asking us to delete our record of it. */
     bool has_result = call->rest->regions->verb == REGIONS_DISCARD
                           ? !call->from->relayed
                           : !remote_writer(call->node, c->of.key).len;
@@ -332,10 +335,10 @@ static bool undeletes_versions(const struct secret *now, struct secret *lost, in
     return false;
 }
 
-/* Returns why restoring the losing write of a conflict on a secret needs --force, or NULL if it
- * does not. The losing write may be an automatic re-encryption after a key rotation. Restoring it
- * can recover a user's change, but must not silently undo what the winning region has changed or
- * deleted. */
+/* Returns why restoring the losing write of a secret needs --force, or NULL if it does not. Force
+ * is needed if the restore would silently undo what the winning region changed or deleted. The
+ * losing write may be only an automatic re-encryption after a key rotation, and not a user's
+ * change. */
 static const char *secret_restore_objection(struct call *call, const struct region_conflict *c)
 {
     static const char drops[] = "restoring this write would remove versions of the secret that "
@@ -370,8 +373,9 @@ static const char *secret_restore_objection(struct call *call, const struct regi
     return NULL;
 }
 
-/* True if `c` is the removal of a secret, and a later conflict shows that the same writer recreated
- * the secret. Restoring the removal would erase that conflict's versions. */
+/* True if the losing write of `c` removed a secret, and a later conflict shows that the same region
+ * then created the secret again. Restoring the removal would erase the versions of the new
+ * secret. */
 static bool secret_was_recreated(const struct kv *kv, const struct conflict *c, struct arena *arena)
 {
     enum { PAGE = 1000, HASH_DIGITS = 16 };
@@ -451,9 +455,9 @@ static void add_mount_bookkeeping(struct call *call, const struct region_conflic
                                      .value = span_text(m->store) } };
 }
 
-/* True if the conflict is on an auxiliary key of a Vault mount: a bookkeeping key of the mount
- * table, or an accessor key that exists again. Restoring the mount's own record also writes these
- * keys. */
+/* True if the conflict's key needs no restore of its own, because restoring a Vault mount's record
+ * also writes it. This applies to the mount table's internal keys, and to an accessor key that
+ * currently exists. */
 static bool is_restored_with_mount(const struct kv *kv, const struct region_conflict *c)
 {
     return mount_key_is_internal(c->key) ||
@@ -490,9 +494,9 @@ static void write_loser(struct call *call, const struct region_conflict *c)
     call_dispatch(call, &call->rest->request, SPAN_NONE);
 }
 
-/* Returns the other region that must write the key, or an empty span if there is none. If this
- * region does not store the key's prefix, the result is the most recently heard region that
- * does. */
+/* Returns the region to which a write of `key` must be forwarded, or an empty span if there is
+ * none. Normally that is the key's home region. If this region does not store the key's prefix, it
+ * is the region with the most recent heartbeat among those that do. */
 static struct span remote_writer(const struct node *n, struct span key)
 {
     const struct region_table *t = regions_current_table(n->machine.regions);
@@ -515,10 +519,10 @@ static bool would_replace_cluster_ca(const struct machine *m, const struct regio
     return span_equal(c->key, keys_prefix(KEYS_CLUSTER_CA)) && kv_get(m->kv, c->key, 0);
 }
 
-/* True if every region that receives the restored value will be able to decrypt it. The encryption
- * keys must be in this region, and must not still be waiting to be replicated
- * (core/secret/keyring.h). They then reach each region before the value, because records are
- * applied in causal order. */
+/* True if every region that receives the restored value will be able to decrypt it. That holds if
+ * this region has the encryption keys and has already written them to its replication stream
+ * (core/secret/keyring.h). Records are applied in causal order, so the keys then reach each region
+ * before the value. */
 static bool has_encryption_keys(struct routing_call_state *x)
 {
     struct node *n = x->call->node;
@@ -638,8 +642,9 @@ void conflicts_handle_request(struct call *call)
     } else if (call->waiter.dry_run) {
         call_answer_dry_run(call, "the present value of the key, and the other regions", NULL);
     } else if (ask->verb == REGIONS_RESTORE) {
-        /* Remove ?region before forwarding. The home region only has to write the value, and may
-         * run an older release. */
+        /* Remove the "region" query parameter, in case the restore is forwarded to the home region.
+         * That region only has to write the value, and an older release may not know the
+         * parameter. */
         struct span unused;
         while (query_remove_param(&call->http.query, "region", &call->arena, &unused))
             continue;

@@ -62,8 +62,8 @@ static json_t *parse(struct span body)
 struct cursor {
     json_t *page;
     size_t at;
-    /* ID of the item at index `at`. After the page's last item, it is the pagination token for the
-     * next page, or empty if there is none. */
+    /* The ID of the conflict at index `at`. If `at` is past the last item, this is the region's
+     * token for its next page, or empty if there is no next page. */
     struct span id;
 };
 

@@ -1,11 +1,10 @@
-/* Handles calls that run in this region but must write in the home region. This happens for a
- * logout in a drained region, which cannot record it. It happens for the first request of an OIDC
- * user, which creates that user. And it happens for a Vault request whose transaction writes both a
- * region-local token and a key of the home region.
+/* Handles calls that run in this region but must write in the home region. There are three cases: a
+ * logout in a drained region, which cannot record it; the first request of an OIDC user, which
+ * creates that user; and a Vault request that writes both a region-local token and a shared key.
  *
- * The node sends the home region its portion of the command, waits until the result has been
- * replicated back, and then writes the local portion. The body of the home region's response is an
- * error code, which is "precondition" if the transaction's conditions failed. */
+ * This member sends the shared writes to the home region, waits until they have been replicated
+ * back, and then makes the local writes. The body of the home region's response is an error code,
+ * which is "precondition" if the transaction's compares failed. */
 #include "core/keys/keys.h"
 #include "node/routing/routing_int.h"
 
@@ -151,10 +150,9 @@ static void on_applied(struct call *call, const struct reply *reply)
 
 static const struct work_ops command_ops = { .replied = on_applied, .problem = write_error_code };
 
-/* Replaces value comparisons on the seal's store keys with comparisons of this region's revisions.
- * This undoes by_value, which the sending region applied. It is needed because a user who writes a
- * secret may compare the revisions of these keys, but would need read permission to compare their
- * values. */
+/* Turns value compares on the seal's keys back into revision compares, using this region's
+ * revisions. The sending region converted them with by_value. A value compare needs read permission
+ * on these keys, which a user who writes a secret may lack; a revision compare does not. */
 static void seal_by_revision(struct call *call, struct kv_txn *t)
 {
     struct kv_compare *compares = ARENA_ARRAY(&call->arena, struct kv_compare, t->n_compares);

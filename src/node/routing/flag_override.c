@@ -57,10 +57,9 @@ static const struct kv_version *served_override(struct node *n, struct span key)
     return NULL;
 }
 
-/* True if the flag stays off when the region-local `override` is removed and `definition` is served
- * instead. Being switched off is not always enough: a flag with its kill switch set serves its
- * default variant, which can be true. So if the override is disabled or serves false, `definition`
- * must also be disabled or serve false. */
+/* True if the flag stays off when `definition` replaces the region-local `override`. A flag whose
+ * kill switch is set counts as switched off, but serves its default variant, which can be true. So
+ * if the override is disabled or serves false, `definition` must be disabled or serve false too. */
 static bool stays_off(struct span definition, const struct kv_version *override,
                       struct arena *arena)
 {
@@ -136,9 +135,9 @@ static void append_compare(struct kv_txn *txn, struct kv_compare compare, struct
     txn->compares = all;
 }
 
-/* Adds a compare that fails `txn` if any region-local flag override changes before it is applied.
- * The request is then validated again. The compare is omitted if every flag that `txn` switches off
- * will serve false, because the validation of such a write does not depend on other overrides. */
+/* Adds a compare that fails `txn` if any region-local flag override changes before it is applied,
+ * so that the request is validated again. If all flags in `txn` will serve false, their validation
+ * does not depend on other overrides, and no compare is added. */
 static enum err require_unchanged_overrides(struct call *call, struct kv_txn *txn)
 {
     bool serves = false;
@@ -241,8 +240,8 @@ static void end_override(struct node *n, const struct kv_version *override, stru
     txn_require_mod_revision(&t, pending, override->mod_revision);
     txn_delete(&t, pending, SPAN_NONE);
     txn_delete(&t, reason_key(key, &n->turn), SPAN_NONE);
-    /* Write the key that consists of only the KEYS_PENDING prefix. Its revision records when the
-     * last flag override ended, which rollout_index_reset needs after a restart. */
+    /* Put an empty value at the key KEYS_PENDING itself. After a restart, rollout_index_reset reads
+     * this key's revision to learn when the last flag override ended. */
     txn_put(&t, keys_prefix(KEYS_PENDING), &empty);
     const struct kv_version *now = stored_flag(n, key);
     if (!now || !is_off_for_everybody(n, now, override))

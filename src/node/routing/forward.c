@@ -122,7 +122,8 @@ void forward_request_to_region(struct routing_call_state *x, const struct http_r
     put_number(&headers, AUTH_HEADER, auth_enabled(n->machine.auth));
     put_number(&headers, "confirm_deletions", x->confirm_deletions);
     put_header(&headers, SPAN(SESSION_HEADER), session_encode_tokens(&x->session, &x->call->arena));
-    /* The receiver reads the first header of this name, so both regions log the same ID. */
+    /* Put our request ID before the client's headers. The receiver uses the first header of this
+     * name, so both regions log the same ID. */
     put_header(&headers, SPAN(REQUEST_ID_HEADER), call_request_id(x->call));
     /* Forward the idempotency key of a GLOBAL_QUORUM request. If the outcome is unknown, the
      * receiving region puts the key in its error message for the client. */
@@ -344,7 +345,7 @@ static struct feed_answer size_refusal(const struct call *call, int status)
 static bool is_repeatable(const struct call *call)
 {
     const struct routing_call_state *x = call->regional;
-    /* Operator tasks make their own proposals, which the call does not record. */
+    /* Assume that an operator task has written, because `proposed` does not track its writes. */
     bool is_task = call->rest && call->rest->regions && !x->restoring && !x->reads;
     return !call->proposed && !x->proposed && !is_task &&
            (!x->forwarding || x->declined || x->reads);

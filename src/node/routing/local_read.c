@@ -39,8 +39,8 @@ static bool is_removed(const struct call *call)
     return region_get_key_placement(call->node->machine.regions, HOME_KEY).may == REGION_ABSENT;
 }
 
-/* Records the replication groups that a key range belongs to. x->key stays empty, because the call
- * must not be forwarded. */
+/* Records in `x` which replication groups a key range belongs to. x->key is left empty, because a
+ * call with a key there could be forwarded to another region. */
 static void classify(struct routing_call_state *x, struct span key, struct span range_end)
 {
     /* Set `x->key` to a placeholder. If it were empty, session_record_accessed_key_range would copy
@@ -157,10 +157,10 @@ bool routing_check_stream_freshness(struct call *call)
 
 /* ---- REST ---- */
 
-/* True if the request's session token must be checked, because it subscribes to configs or drafts,
- * which are replicated between regions. Always true when opening a WebSocket, because its later
- * messages have no headers that could carry a session token. False when opening an SSE stream
- * without a subscription, because each later POST carries its own. */
+/* True if the request may subscribe to configs or drafts, which regions share, so that its session
+ * token must be checked. Opening a WebSocket always counts, because its later messages have no
+ * headers that could carry a token. Opening an SSE stream without a subscription does not, because
+ * each later POST carries its own token. */
 static bool subscribes_to_shared_keys(const struct call *call)
 {
     const struct push_message *m = call->rest->push;
@@ -179,9 +179,9 @@ static bool reads_own_keys(const struct call *call)
            route == ROUTE_MESH_TRUST;
 }
 
-/* True if the request's query string subscribes to keys that regions share. A WebSocket without
- * such a query might subscribe only to services, which are region-local, so its messages are
- * checked individually. */
+/* True if the request's query string subscribes to configs or drafts, which regions share. A
+ * WebSocket that is opened without a subscription does not count, because it may only ever
+ * subscribe to services. Its messages are checked one by one instead. */
 static bool subscribes_by_query(const struct call *call)
 {
     const struct push_message *m = call->rest->push;

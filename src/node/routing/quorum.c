@@ -7,8 +7,8 @@ struct quorum_call {
     struct work work;
     struct region_quorum_request *rounds;
     uint32_t group;
-    /* The region table's `cut` (the time of the last change to a prefix rule) when the vote
-     * started. It is used to detect that a rule changed during the vote. */
+    /* The time of the last change to any prefix rule (the region table's `cut`), as of the start of
+     * the vote. Used to detect that a rule changed during the vote. */
     uint64_t cut;
 };
 
@@ -79,8 +79,8 @@ static void finish(struct routing_call_state *x)
 }
 
 /* True if a retried write was answered with "already done", but its first attempt may have lost a
- * conflict with another region's write. That answer would mislead the client: a majority of regions
- * has received the write, but perhaps only as a conflict record. */
+ * conflict with another region's write. The client would take that answer for success, although a
+ * majority of regions may have stored the write only as a conflict. */
 static bool repeats_lost_write(const struct routing_call_state *x)
 {
     struct call *call = x->call;
@@ -90,9 +90,9 @@ static bool repeats_lost_write(const struct routing_call_state *x)
            region_request_may_have_conflicted(call->node->machine.region, x->id, &call->node->turn);
 }
 
-/* True if the prefix of the call's key has moved out of the replication group `group`, or a change
- * of its rule is pending and other regions may have applied it. A majority of the old group would
- * then not be a valid quorum for the key. */
+/* True if the call's key has moved out of the replication group `group`, so that a majority of that
+ * group is no longer a quorum for the key. A pending change of the key's prefix rule counts too,
+ * because other regions may already have applied it. */
 static bool prefix_left_group(const struct routing_call_state *x, uint32_t group)
 {
     const struct regions *r = x->call->node->machine.regions;

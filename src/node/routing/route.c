@@ -139,9 +139,9 @@ static void route(struct routing_call_state *x)
     struct region_key_placement place = place_of(x);
     bool is_long = call->rest && call->rest->change &&
                    (call->rest->change->import || call->rest->change->gathers);
-    /* Do not forward a retry if this region has already applied the write's first attempt. If this
-     * region was removed from the federation meanwhile, the home region may have discarded that
-     * attempt. It would then execute the retry as a new write. */
+    /* Do not forward a retry whose first attempt has already been applied here, because the write
+     * could run twice. The home region may have discarded the first attempt if this region was
+     * removed from the federation meanwhile. */
     bool forwards = x->forwardable && place.may == REGION_ELSEWHERE && !earlier_attempt(x);
     if (place.may == REGION_ABSENT)
         refuse_absent(call, x->key);
@@ -171,9 +171,9 @@ static struct span crdt_type_of(const struct call *call)
     return rule && rule->type ? span_text(region_merge_policy_name(rule->type)) : SPAN_NONE;
 }
 
-/* Records the CRDT type that a REST call expects its key to have. The client can name it in
- * POLICY_HEADER. Otherwise a write expects the key's current type, so that a change of type while
- * the call waits is detected. */
+/* Records which CRDT type a REST call expects its key to have. The client can name the type in
+ * POLICY_HEADER. If it does not, a write expects the type that the key has now. This detects a
+ * change of the type while the call is waiting. */
 static void note_expected_type(struct call *call)
 {
     struct span type = SPAN_NONE;
@@ -270,9 +270,9 @@ static bool wants_home(const struct call *call)
            (call->rest && call->rest->consistency == CONSISTENCY_HOME);
 }
 
-/* Rejects a request that needs cross-region consistency if its prefix is about to be shared, or is
- * moving to another replication group. Returns true if it did. Other regions may already have made
- * that change and written to the prefix, and the request would miss their writes. */
+/* Rejects a request that needs cross-region consistency while its prefix is about to be shared or
+ * to move to another replication group. Other regions may already be writing under the new rule,
+ * and the request would miss those writes. Returns true if it rejected the request. */
 static bool refuse_arriving(const struct routing_call_state *probe)
 {
     struct call *call = probe->call;
@@ -448,8 +448,9 @@ static bool on_message(struct call *call, struct request *r, struct span bytes)
                        : route_message(call, r, bytes);
 }
 
-/* Restarts the call in the key's home region, if the call began here but the home turned out to be
- * elsewhere or moving. */
+/* Handles a call that began to run here, but failed because the key's home is another region or is
+ * moving. Waits for any move to finish and routes the call again. Returns false if `e` is another
+ * error or the call cannot be forwarded. */
 static bool on_home_moved(struct call *call, enum err e)
 {
     if (e != ERR_REGION_ELSEWHERE && e != ERR_REGION_MOVING)
@@ -516,7 +517,7 @@ static bool await_lease(struct routing_call_state *x, const struct request *r,
     return true;
 }
 
-/* True if the server makes this write only to prepare encryption keys for the call's own write. */
+/* True if `r` is not the client's write, but a key ring update that the server must make first. */
 static bool prepares_keys(const struct call *call, const struct request *r)
 {
     bool changes_seal = call->rest && call->rest->secret && call->rest->secret->verb >= SECRET_INIT;

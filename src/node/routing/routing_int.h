@@ -64,8 +64,8 @@ struct routing_call_state {
     /* One of the request's keys that is replicated between regions; empty if there is none. */
     struct span key;
     bool arriving; /* the call accesses a prefix that another region is about to share */
-    /* The call has a session token, and accesses a newly shared prefix whose existing keys have not
-     * all arrived. */
+    /* True if the call has a session token and accesses a newly shared prefix, and this region is
+     * still receiving the keys that the prefix had before it was shared. */
     bool unopened;
     /* True if the call accesses a newly shared prefix, and this region was still receiving the
      * prefix's existing keys when the call was classified (region_key_awaits_initial_sync). */
@@ -93,8 +93,8 @@ struct routing_call_state {
     /* The CRDT type that a REST call expects its key to have; empty if every type is accepted. */
     struct span crdt_type;
     struct quorum_call *quorum;
-    struct region_quorum_requirement
-        need; /* how current this member must be for a GLOBAL_QUORUM request */
+    /* What this member must have applied before it runs a GLOBAL_QUORUM request. */
+    struct region_quorum_requirement need;
     bool forwardable;
     bool past_barrier;
     /* Runs the call in this region; NULL if the call must start again in the home region. */
@@ -159,8 +159,8 @@ bool routing_check_stream_freshness(struct call *call);    /* false if it reject
 
 /* ---- barrier.c ---- */
 
-bool read_barrier_may_be_needed(
-    const struct call *call); /* a cheap precheck; false for most requests */
+/* A cheap check before read_barrier_wait_if_needed. It is false for most requests. */
+bool read_barrier_may_be_needed(const struct call *call);
 /* Makes the call wait for a read index if our region table may be too old to route it. `routing`
  * describes the request according to that table. Returns true if the caller must stop: either the
  * call has ended, or `resume` will route it again after the wait. */
@@ -219,7 +219,8 @@ void forward_send_response(
 void forward_handle_incoming_request(struct node *n, struct region_caller caller, struct span from,
                                      const struct feed_request *r);
 void forward_abort_all_incoming(struct node *n);
-/* If this member has lost its cluster, declines the waiting requests of other regions. */
+/* If this member is cut off from its cluster, declines the forwarded requests that have not written
+ * anything yet, so that the sending region can try another member. */
 void forward_decline_if_cut_off(struct node *n);
 
 /* ---- quorum.c ---- */
@@ -280,8 +281,8 @@ bool conflict_key_currently_holds_keyring(struct call *call, const struct region
  * losing write. */
 void conflict_archive_replaced_keyring(struct call *call, const struct region_conflict *c,
                                        struct txn *t);
-/* True if encryption keys are all that the conflict has lost, so that saving those keys fully
- * restores the losing write. Otherwise refuses the call and returns false. */
+/* True if the conflict's losing write differs only by encryption keys, so that archiving those keys
+ * restores all that was lost. Otherwise refuses the call and returns false. */
 bool conflict_can_merge_keyring(struct call *call, const struct region_conflict *c);
 /* Adds to `t` a write that saves the conflict's encryption keys, if any, in the key archive. On
  * failure, refuses the call and returns false. */

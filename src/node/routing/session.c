@@ -73,9 +73,9 @@ static bool awaits_existing_keys(const struct routing_call_state *x,
 }
 
 /* True if the key's prefix may have moved to another replication group without this member knowing.
- * We suspect that if the session token comes from a newer region table than ours and has an entry
- * for another group. Waiting for the old group's records would then not guarantee that the client
- * sees its own writes. */
+ * The sign of this is a session token with an entry for another group, from a region table that is
+ * newer than ours. The client's writes may then be in that group, so waiting for the old group's
+ * records would not make them visible. */
 static bool may_have_changed_group(const struct routing_call_state *x,
                                    struct region_key_placement place)
 {
@@ -211,9 +211,8 @@ bool session_is_caught_up(struct routing_call_state *x)
     return e == ERR_OK || e == ERR_REGION_ABSENT;
 }
 
-/* Returns how many records in the client's session token were lost together with the region that
- * wrote them. Also removes them from the token, so that the client is told of the loss only
- * once. */
+/* Returns how many of the records that the client's session has seen were lost with the region that
+ * wrote them. Also removes them from the session token, so that the loss is reported only once. */
 static uint64_t drop_lost(struct routing_call_state *x)
 {
     uint64_t all = 0;
