@@ -180,9 +180,9 @@ static bool respond(struct config_poll *p, const struct config_poll_result *r)
     }
     int64_t index = config_poll_last_change_revision(p, r),
             known = ahead ? 0 : (int64_t)asked->index;
-    /* If the client's index predates the checkpoint that this member loaded, report the configs as
-     * changed at the checkpoint's revision. The checkpoint may come from a restore with
-     * --bump-revision, and the client may then hold a value that the restore has undone. */
+    /* Handle a client whose index is above the configs' last change, but below the checkpoint that
+     * this member loaded. The checkpoint may come from a restore with --bump-revision, which may
+     * have undone the value that the client holds. So report the configs as changed. */
     int64_t loaded = call->node->state.consul->waits.loaded;
     if (!c->has_waited && index < known && known < loaded)
         index = loaded;

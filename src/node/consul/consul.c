@@ -253,8 +253,8 @@ static struct span header_of(const struct http_answer *a, const char *name)
     return SPAN_NONE;
 }
 
-/* True if the caller may read the instance named by `item`, which is "SERVICE/ID". Read permission
- * on the instance's record is enough, whether or not the instance is registered. */
+/* True if the caller may read the instance named by `item`, which is "SERVICE/ID". Only the
+ * permission on the instance's key is checked; the instance need not be registered. */
 static bool may_read_item(struct consul_query *q, struct span item)
 {
     struct arena *turn = &q->owner->node->turn;
@@ -270,8 +270,9 @@ static bool may_read_item(struct consul_query *q, struct span item)
                registry_instance_acl_resource(SPAN(CATALOG_NS), service, q->agent, id, turn).key);
 }
 
-/* `list` names the instances that `confman agent` is asking about. Returns those that the caller
- * may read, or "*" for all, in the format of CONSUL_READABLE_HEADER. */
+/* Tells `confman agent` which of its instances the caller may read. `list` names the instances,
+ * separated by commas. Returns the readable ones, or "*" for all, as the value of
+ * CONSUL_READABLE_HEADER. */
 static struct span select_readable(struct consul_query *q, struct span list)
 {
     struct arena *arena = &q->owner->arena;
@@ -523,8 +524,8 @@ static void describe_registration(struct consul_query *q)
 
 static void submit(struct consul_query *q)
 {
-    /* Clear the guess that was made from the HTTP method. call_submit sets this flag again if the
-     * decoded request is a write. */
+    /* `writes` was guessed from the HTTP method before the request was decoded. Reset it;
+     * call_submit sets it again if the request really is a write. */
     q->owner->writes = false;
     if (consul_try_handle_config_read(q))
         return;

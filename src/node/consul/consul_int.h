@@ -39,8 +39,8 @@ struct consul_query {
     struct call_resource resource;
     struct consul_topic *topic; /* NULL unless the query is blocked on a topic */
     struct consul_query *next, *prev;
-    /* For a blocking query on a key prefix: the revision of a change under that prefix, set when
-     * the query is woken. It saves a scan of the keys. 0 if no change is known. */
+    /* For a blocking query on a key prefix: the revision of the change that woke the query, or 0 if
+     * it is unknown. With it, the query need not scan the prefix for changes. */
     int64_t prefix_revision;
     int unready_ms;      /* time spent waiting for the catalog to be built */
     int64_t deadline_ms; /* see consul_remaining_wait_ms; 0 before the first wait */
@@ -157,7 +157,7 @@ void consul_cache_clear(struct node *n);
 /* ---- consul.c ---- */
 
 struct consul_sessions {
-    VEC(struct span) released; /* keys whose session has ended, or that a raw write deleted */
+    VEC(struct span) released; /* keys whose lock or metadata the leader has yet to clean up */
 };
 
 /* The index from a health check to the sessions that end when it fails. */

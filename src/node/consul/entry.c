@@ -98,7 +98,7 @@ static void read_copy(struct call *call, const struct catalog_instance *i,
     CHECK(catalog_decode_record(arena_copy(&call->arena, kv_value(i->record)), &call->arena, out));
 }
 
-/* A node keeps its ID unless the request gives a new one. */
+/* Keeps the stored ID of a Consul node, unless the registration gives a new one. */
 static enum err keep_id(struct call *call, const struct catalog_instance *stored,
                         struct catalog_write *write)
 {
@@ -221,12 +221,12 @@ static bool put_check(struct call *call)
     return false;
 }
 
-/* True if instance `i`, which uses its node's address, may be updated to the node's new `address`.
- * The caller needs write permission on the instance.
+/* True if this request may change the address of instance `i` to `address`, the new address of its
+ * Consul node. The caller needs write permission on the instance.
  *
- * If `address` was set by another, concurrent request, that request's user needs the permission
- * too. It is checked here, because the instance may not have existed yet when the other request was
- * authorized. */
+ * A concurrent request may have set the node's address instead of this one. Its user then needs the
+ * permission too. We check that here, because the instance may not have existed when that request
+ * was authorized. */
 static bool may_follow(struct call *call, const struct catalog_instance *i, struct span address)
 {
     const struct consul_query *q = consul_of(call);
@@ -398,11 +398,11 @@ static bool checks_have_instances(struct call *call)
     return true;
 }
 
-/* True if the request must be refused because it uses a special IP address (loopback, link-local
- * and so on) as the node name. Health checks trust a node name that is an IP address, because it is
+/* True if the request must be refused because its node name is a special IP address (loopback,
+ * link-local and so on). Health checks may probe the address in a node's name, because it is
  * normally the source address of the registration.
  *
- * Such a name is allowed in two cases: it is the caller's own address, or it belongs to a cluster
+ * A special address is allowed in two cases: it is the caller's own, or it belongs to a cluster
  * member and the request adds no active checks. */
 static bool claims_special_address(struct call *call, const struct catalog_address *ip)
 {

@@ -3,8 +3,9 @@
 #include "base/check.h"
 #include "node/consul/consul_int.h"
 
-/* Each event name has a ring of SLOTS keys, of which the newest LISTED_MAX are listed. The spare
- * keys let concurrent writers pick different slots. */
+/* The events of each name are stored in SLOTS keys, which are reused. Only the newest LISTED_MAX
+ * events are listed, so concurrent writers can each pick a different key that holds no listed
+ * event. */
 enum { LISTED_MAX = 256, SLOTS = LISTED_MAX + 64 };
 /* When the event list is full, a new event evicts the oldest. A user who owns at least half of the
  * list may not evict another user's event that is younger than this. */

@@ -552,7 +552,7 @@ static void session_renewed(struct consul_query *q, const struct reply *reply)
         consul_respond_error(q->owner, ERR_UNHEALTHY);
         return;
     }
-    /* The record is read again, because the store may have freed it during the renewal. */
+    /* Read the session again, because its stored value may have been freed during the renewal. */
     if (reply->lease.ttl_s > 0 && consul_session_get(q->owner->node->machine.kv, q->call.name,
                                                      &q->owner->arena, &q->session)) {
         respond_with_session(q);

@@ -9,7 +9,7 @@ enum { AUTH_CHECK_MS = 1000 };
 
 struct consul_topic {
     uint64_t key;
-    size_t tree;      /* length of the watched prefix plus 1; 0 if it is not a prefix */
+    size_t tree;      /* 1 + the length of the watched key prefix; 0 for other kinds of topics */
     int64_t revision; /* revision of the last change under the prefix; 0 if unknown */
     struct consul_query *first, *last;
     struct consul_query *at; /* the next query to check while waking this topic */
@@ -259,10 +259,10 @@ void consul_wake_all_queries(struct node *n)
     }
 }
 
-/* Wakes a blocking query whose user's permissions have changed, but only once two consecutive
- * checks have seen the same permissions. The delay is needed below cluster version
- * MACHINE_LEVEL_AUTH_UPDATE, where a role is updated by revoking its permissions and then granting
- * the new ones. A query answered between those steps could wrongly return an empty list. */
+/* Wakes a blocking query if its user's permissions have changed and have then stayed the same for
+ * two checks in a row. Below cluster version MACHINE_LEVEL_AUTH_UPDATE, a role is updated by first
+ * revoking its permissions and then granting the new ones. A query that was woken between those
+ * steps could wrongly return an empty list. */
 static void check_permissions(struct node *n, struct consul_query *q)
 {
     uint64_t stamp = auth_permissions_stamp(n->machine.auth, q->request.user);

@@ -92,8 +92,9 @@ static void on_written(struct call *call, enum err e)
     consul_respond(call, &a);
 }
 
-/* An ordinary check may have an ID of the form that Consul uses for maintenance mode. If such a
- * check is stored, deregistering the ID removes that check instead of ending maintenance. */
+/* Deregistering a check ID of the form that Consul uses for maintenance mode normally ends the
+ * maintenance. If an ordinary check is stored under that ID, this changes the request to remove
+ * that check instead. */
 static void prefer_stored_check(struct consul_query *q)
 {
     struct node *n = q->owner->node;

@@ -148,9 +148,10 @@ enum err client_token_authenticate(struct node *n, struct span text, struct span
     return e == ERR_OK ? ERR_OK : ERR_AUTH_TOKEN;
 }
 
-/* Tokens from before cluster version 10 do not record the credential that they were obtained with
- * (their origin). This function fills in the closest one that can be inferred. Returns false if the
- * token is left unchanged, as are AppRole logins and orphan tokens created by administrators. */
+/* Fills in the origin of an old Vault token. The origin is the credential with which the token was
+ * obtained; tokens from before cluster version 10 do not record it, so the most likely one is used.
+ * Returns false if the token is left unchanged, as it is for AppRole logins and for orphan tokens
+ * that an administrator created. */
 static bool infer_origin(struct node *n, struct bearer_token *t)
 {
     const struct auth *auth = n->machine.auth;

@@ -56,8 +56,8 @@ static struct bearer_origin session_origin(struct call *call, struct span token)
     o.kind = simple ? BEARER_ORIGIN_SESSION : BEARER_ORIGIN_JWT;
     o.id = span_of(hash, TOKEN_HASH);
     o.ends_ms = login_token_expiry_ms(n, token);
-    /* login_token_expiry_ms adds OIDC_SKEW_S, an allowance for clock skew, to a token that looks
-     * like an OIDC token. Subtract it again if confman issued the JWT itself. */
+    /* Our own JWTs can look like OIDC tokens, for which login_token_expiry_ms adds OIDC_SKEW_S to
+     * allow for the issuer's clock. Our own tokens get no such allowance. */
     if (ours && !simple && oidc_token_looks_like_jwt(n, token))
         o.ends_ms -= OIDC_SKEW_S * 1000;
     o.ends_ms = bearer_sooner(o.ends_ms, token_revocation_time_ms(n, hash));

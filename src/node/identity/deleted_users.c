@@ -18,9 +18,9 @@ static void record(struct node *n, struct span user, int64_t revision)
         map_set(&n->state.identity->deleted_users, hash_bytes(user, 0), (void *)(intptr_t)revision);
 }
 
-/* If entry `i` of the auth journal deletes a user, records its revision, which invalidates the
- * user's older tokens. Re-creating a deleted user is recorded in the same way, because a login that
- * was in progress during the deletion may have stored its token afterwards. */
+/* Updates the index from entry `i` of the auth journal. A user's deletion invalidates the tokens
+ * created before it. So does creating a deleted user again, because a login that was running during
+ * the deletion may have stored its token after the deletion. */
 static void record_line(struct node *n, size_t i)
 {
     struct journal_entry line = journal_get_entry(n->machine.journal, i);
@@ -35,9 +35,9 @@ void deleted_users_load_from_journal(struct node *n)
         record_line(n, i);
 }
 
-/* True if the applied command deleted a user. A deletion replicated from another region is reported
- * as REQUEST_USER_PASSWORD, and has no entry in the auth journal. So for that reply type, this
- * checks whether the user still exists. */
+/* True if the applied command deleted a user. A deletion that is replicated from another region
+ * looks like a password change (REQUEST_USER_PASSWORD) and is not in the auth journal. For that
+ * reply type, we therefore check whether the user still exists. */
 static bool is_deletion(const struct node *n, const struct reply *reply)
 {
     struct span hash;

@@ -122,7 +122,9 @@ struct caller {
     bool by_login;
     bool ticket;      /* authenticated by a signed URL parameter (ticket.h) */
     bool informed;    /* the issuer's userinfo endpoint has been queried */
-    struct span said; /* the credential, in the call's arena; kept if it may be rechecked */
+    /* The credential as the client sent it, kept in the call's arena if it may have to be checked
+     * again. */
+    struct span said;
     struct verified_key verified;
     /* The read barrier that the call waits for, or 0. It is needed when the credential may be newer
      * than this member's state: an unknown service account key, or a signed token obtained with a
@@ -217,8 +219,8 @@ void login_hash_secret(struct span secret, uint8_t hash[BEARER_HASH]);
  * has also authorized the request, so the user's roles are not checked. */
 void login_set_identity(struct call *call, struct span name, bool granted);
 /* Starts checking `password` against the bcrypt `hash`, which may be empty. This is for APIs that
- * store their own users. The result goes to call->caller.err. It is cached only if
- * call->caller.said holds the credential as the client presented it. */
+ * store their own users. The result goes to call->caller.err. To have a successful check cached,
+ * first set call->caller.said to the credential as the client sent it. */
 enum err login_check_password_hash(struct call *call, struct span user, struct span password,
                                    struct span hash) MUST_CHECK;
 
@@ -305,9 +307,9 @@ struct account;
  * is no such account. */
 enum err account_load(struct node *n, struct span name, struct account *out,
                       int64_t *revision) MUST_CHECK;
-/* Schedules the token to be revoked at from_ms; using the token does not postpone that. The
- * revocation record is deleted at expires_ms. The call either gets a reply or is ended with an
- * error, unless this returns ERR_REVOKED_FULL. */
+/* Proposes to revoke the token from the time from_ms on, even if it is still in use then. The
+ * record of the revocation is kept until expires_ms. Returns ERR_REVOKED_FULL if there are too many
+ * such records. Otherwise the call later gets a reply or is ended with an error. */
 enum err revoke_token_at(struct call *call, struct span token, int64_t from_ms,
                          int64_t expires_ms) MUST_CHECK;
 

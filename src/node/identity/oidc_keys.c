@@ -217,8 +217,8 @@ bool oidc_wait_for_issuer(struct call *call)
     if (call->caller.has_waited)
         return false;
     refresh_keys(oidc_get_caller_issuer(call));
-    /* If the rate limit prevents fetching the keys now, a login schedules the fetch and waits for
-     * it instead of failing. */
+    /* Fetches of the issuer's keys are rate-limited. If none may start now, a login schedules one
+     * and waits for it instead of failing. */
     if (!oidc_is_fetching_keys(call) && call->caller.by_login && !n->state.stopping)
         oidc_get_caller_issuer(call)->due = true;
     return oidc_is_fetching_keys(call) && wait_for_keys(call);

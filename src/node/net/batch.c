@@ -23,8 +23,8 @@ struct batch *net_batch_get_or_create(struct batches *b)
 
 void net_batch_post_to_mailbox(struct batches *b, struct mailbox *to)
 {
-    /* net_batch_get_or_create returns b->open here. It is called for its side effect: it refreshes
-     * the setting that makes the batch wipe its memory when freed. */
+    /* Call net_batch_get_or_create although the batch exists, because it also updates whether the
+     * batch must wipe its memory when freed. */
     if (b->open)
         mailbox_post(to, &net_batch_get_or_create(b)->letter);
     b->open = NULL;

@@ -112,8 +112,8 @@ void net_notify_when_output_drained(struct net_conn *c)
         transport_mark_dirty(c->transport);
     } else if (c->thread) {
         net_thread_add_command(c, ORDER_AWAIT_DRAIN);
-        /* Count one byte that is never sent. The network thread then has progress to report, which
-         * triggers the `drained` callback, even if no output is queued. */
+        /* The `drained` callback runs only when the network thread reports progress. Count one byte
+         * that is never sent, so that there is progress even if no output is queued. */
         c->written++;
     }
 }

@@ -89,8 +89,8 @@ static void run_stream_command(const struct batch *b, const struct record *r)
         io_thread_add_written_bytes(s, r->data.len);
     } else if (r->kind == ORDER_WRITE_DEFERRED || r->kind == ORDER_MESSAGE_DEFERRED) {
         send_deferred(&s->local, r);
-        /* Count the size that the core thread estimated for this response instead of the encoded
-         * size, so that both threads agree on how many bytes were written. */
+        /* Add the core thread's estimate of the response's size, not the encoded size. The core
+         * thread has counted the estimate, and both threads' byte counts must agree. */
         io_thread_add_written_bytes(s, r->deferred->bytes);
     } else if (r->kind == ORDER_GRPC_RESPOND) {
         net_grpc_send_headers(&s->local);
@@ -184,9 +184,8 @@ static void run_commands(struct io_thread *f)
         preparsed_list_recycle(&f->spares, &b->preparsed);
         CHECK(f->unheard >= b->credit);
         f->unheard -= b->credit;
-        /* Update this thread's memory counter before subtracting the batch from the pending command
-         * bytes. The core thread adds the two, so in the other order it could briefly miss this
-         * memory. */
+        /* The core thread computes our memory use as the published counter plus `unobeyed`. Update
+         * the counter first, so that the sum is never too low. */
         publish_memory_use(f);
         atomic_fetch_sub(&f->unobeyed, batch_bytes(b));
         mailbox_pop(from);

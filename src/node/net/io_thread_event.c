@@ -62,8 +62,8 @@ static void on_oversized(struct net_conn *c, const struct http_request *head,
     r->data = net_batch_copy_span(b, request_id);
 }
 
-/* The request's spans are not copied. The parser keeps them until the core has answered or released
- * the connection. */
+/* Passes an HTTP/1.1 request to the core thread without copying its bytes. They stay valid in the
+ * parser until the core thread has answered or released the connection. */
 static void on_request(struct net_conn *c, const struct http_request *request,
                        struct net_preparsed *none)
 {
@@ -144,8 +144,9 @@ static bool is_stream_event(const struct record *r, const struct net_stream *s,
     return r->kind == kind && r->stream == s->id && &r->far->local == s->conn;
 }
 
-/* Most requests arrive in one read, so the batch ends with their HEAD and DATA events. Replaces
- * those with one pre-parsed request; returns false if that is not possible. */
+/* Replaces a stream's EVENT_HEAD and EVENT_DATA with one pre-parsed request. This works if they are
+ * the last events in the batch, as they are when the request arrived in one read. Returns false
+ * otherwise, or if the request cannot be pre-parsed. */
 static bool merge_into_preparsed(struct net_stream *s)
 {
     struct batch *b = batch_of(s->conn);
@@ -236,9 +237,9 @@ void io_thread_report_sent_bytes(struct net_conn *c)
     }
     /* Report to the core thread how much of the connection's output has been sent.
      *
-     * `c->written` does not count HTTP/2 streams or complete HTTP/1.1 responses, so it stays 0 if
-     * the connection carries only those. The core thread then only needs to know whether the output
-     * buffer is full. So in that case, fewer than OUTPUT_BYTES unsent bytes are treated as zero. */
+     * If the connection carries only HTTP/2 streams or complete HTTP/1.1 responses, `c->written`
+     * stays 0, and the core thread needs to know only whether the output buffer is full. To save
+     * events, unsent bytes are then reported only once they reach OUTPUT_BYTES. */
     size_t queued = net_conn_unsent_bytes(c);
     int64_t taken = c->written - (int64_t)(c->written || queued >= OUTPUT_BYTES ? queued : 0);
     if (taken != c->taken)

@@ -41,8 +41,8 @@ enum event_kind {
     EVENT_BROKEN,
     EVENT_END,
     EVENT_CLOSED,
-    /* Reports send progress. The record's `number` is how many of the bytes counted in the
-     * connection's `written` have been sent. */
+    /* Reports send progress. The record's `number` says how many of the connection's `written`
+     * bytes have been sent. */
     EVENT_TAKEN,
     EVENT_STREAM_TAKEN,
     EVENT_RECALLED, /* acknowledges ORDER_RECALL; has no connection */
@@ -127,8 +127,7 @@ struct batches {
     struct batch *open; /* being filled; NULL if there is nothing to send */
     struct batch *spares;
     int n_spares;
-    /* If this allocator wipes freed memory, so do the batches' own allocators. Nothing is allocated
-     * from it. */
+    /* An allocator that serves only as a model: if it wipes freed memory, so do the batches. */
     const struct alloc *like;
 };
 
@@ -239,7 +238,8 @@ static inline struct record *net_thread_add_command(struct net_conn *c, enum ord
     return r;
 }
 
-/* Returns the previous command if it has this kind and stream, else NULL. */
+/* Returns the last queued command if it has this kind and stream, so that the caller can extend it.
+ * Otherwise returns NULL. */
 static inline struct record *net_thread_match_last_command(struct net_stream *s,
                                                            enum order_kind kind)
 {

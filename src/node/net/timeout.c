@@ -47,8 +47,8 @@ static void check_h2(struct transport *t, int64_t age)
     }
 }
 
-/* True if the peer's host has stopped acknowledging data. When there is no data to acknowledge, TCP
- * keep-alive breaks the connection instead. */
+/* True if the peer's host has stopped acknowledging the data that we sent. An idle connection needs
+ * no such check, because TCP keep-alive detects a dead peer there. */
 static bool is_unreachable(struct transport *t)
 {
     int64_t silence_ms = t->unproven && !t->local ? tcp_silence_ms(t->fd) : 0;

@@ -121,9 +121,8 @@ static void on_decrypted(struct transport *t, enum err e, struct span clear, boo
 {
     transport_mark_dirty(t);
     /* Report the end of the TLS handshake before delivering any request, so that the client's
-     * certificate is checked first. Having decrypted data also shows that the handshake is over.
-     * tls_ready alone is not enough: it can turn false again if a broken record or a partial TLS
-     * message follows the request. */
+     * certificate is checked first. Decrypted data proves that the handshake is over even if
+     * tls_ready is false, as it can be when a broken or partial TLS record follows the request. */
     if (!t->secured && e == ERR_OK && (clear.len || tls_ready(t->tls)))
         report_secured(t);
     if (t->gone)
@@ -271,9 +270,8 @@ static bool send_output(struct transport *t, size_t most)
 {
     bool was_full = t->events & LOOP_WRITE, full = false;
     size_t done = 0, all = t->out.len - t->out_sent;
-    /* Send at most `most` bytes, or everything if that is less than twice as much. h2_output may
-     * produce slightly more than it was asked for, which would otherwise leave a small
-     * remainder. */
+    /* Send `most` bytes, but send everything if the rest would be smaller than that. h2_output may
+     * produce slightly more than `most`, and the few extra bytes should not need another send. */
     size_t end = all < 2 * most ? all : most;
     while (done < end) {
         long sent = tcp_write(t->fd, span_of(t->out.data + t->out_sent + done, end - done));
@@ -331,9 +329,9 @@ static void flush(struct transport *t)
 {
     if (t->in.len)
         transport_parse_buffered_input(t);
-    /* Choose how much to send now. While this loop iteration has sent little, allow enough for a
-     * large response to go out whole. Otherwise the unsent rest would need a buffer of its own,
-     * instead of the output buffer that all connections share. */
+    /* Choose how much to send now. If this loop iteration has not sent much yet, let a large
+     * response go out whole. Any unsent part would have to stay in a buffer of this connection,
+     * while a complete send needs only the shared output buffer. */
     size_t sent = t->on->sent_in_turn;
     size_t left = sent < OUTPUT_BYTES ? OUTPUT_BYTES - sent : 0;
     size_t most = t->large ? OUTPUT_BYTES : left > SMALL_BYTES ? left : SMALL_BYTES;

@@ -2,9 +2,10 @@
  * to have applied every committed entry. */
 #include "node/replica/replica_int.h"
 
-/* Updates the time at which this member was last up to date. It waits for one commit index to be
- * applied, and ignores newer ones meanwhile. If it always waited for the newest, a member that lags
- * slightly would never appear to catch up. */
+/* Updates the last time at which this member is known to have been up to date. It remembers one
+ * commit index and when it was current, and advances to that time once the index is applied. Newer
+ * commit indexes are ignored meanwhile; otherwise a member that always lags slightly would never
+ * appear to catch up. */
 void replica_update_staleness(struct node *n)
 {
     struct age *a = &n->state.replica->age;

@@ -131,9 +131,9 @@ static void apply_members(struct node *n, const struct raft_entry *e, struct pro
         waiter_deliver_reply(p.waiter, &(struct reply){ .type = REQUEST_MEMBERS });
 }
 
-/* Removes and returns the proposal that waits for the log entry with this `index` and `term`. Fails
- * all other proposals up to `index`. A proposal with the same index but another term is known to
- * have had no effect, because a new leader overwrote its entry. */
+/* Removes and returns the proposal that waits for the log entry with this `index` and `term`. All
+ * other proposals up to `index` fail. One with the same index but another term was overwritten by a
+ * new leader, so it certainly had no effect. For the others, the outcome is unknown. */
 static struct proposal pop_awaited(struct node *n, uint64_t index, uint64_t term)
 {
     struct proposal found = { .waiter = NULL };

@@ -19,7 +19,7 @@ void cluster_record_member_change_event(struct node *n, const struct request *r,
     snprintf(id, sizeof(id), "%llx", (unsigned long long)member);
     told.tell.name = name.len ? name : span_text(id);
     told.tell.more = name.len ? span_text(id) : SPAN_NONE;
-    if (r->member.peer_url.len) /* an added member has no name until it reports one */
+    if (r->member.peer_url.len) /* a new member has no name yet, so record its URL */
         told.tell.more = r->member.peer_url;
     if (r->type == REQUEST_MEMBER_ADD)
         told.tell.what = JOURNAL_MEMBER_ADD;

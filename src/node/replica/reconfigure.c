@@ -109,8 +109,8 @@ static enum err build_with_added(struct node *n, struct reconfigure *x, struct w
      * added but never started could make the cluster lose its quorum. */
     bool known = n->machine.level >= MACHINE_LEVEL_RECONFIGURE;
     if (!known && !r->member.learner && n->state.replica->cluster.alone && !n->params.hold_level)
-        /* RAFT_INVITED needs a newer cluster version. A standalone server that has just started
-         * will raise its version in a moment, so have the request retried. */
+        /* The cluster version is too old for RAFT_INVITED. A standalone server raises its version
+         * just after it starts, so return an error that makes the request retry. */
         return ERR_CHANGE_PENDING;
     unsigned voter = known ? RAFT_INVITED : RAFT_VOTER;
     membership_builder_add(w, x->member, r->member.learner ? 0 : voter, &info);
@@ -245,7 +245,7 @@ enum err reconfigure_check_quorum(const struct node *n, const struct raft_member
     bool adds = false;
     if (!voters_change(n, members, count, &adds))
         return check_new_addresses(n, members, count);
-    /* Count the voters. When adding a member, include the invited members, which vote later. */
+    /* Count the voters. When adding a member, also count RAFT_INVITED members, which will vote. */
     for (size_t i = 0; i < count; i++) {
         if (!(members[i].votes & (adds ? RAFT_VOTER | RAFT_INVITED : RAFT_VOTER)))
             continue;
@@ -317,8 +317,8 @@ static enum err send_change(struct node *n, struct reconfigure *x, struct wanted
     } else if (peers_protocol_version(n, n->state.replica->update.leader) <
                    MACHINE_LEVEL_RECONFIGURE &&
                reconfigure_check_quorum(n, w->members, w->n) != ERR_OK) {
-        /* Refuse on this follower, because a leader of an older release does not check that the new
-         * membership has a quorum. */
+        /* The new membership would have no quorum. Refuse it here, on the follower, because the
+         * leader runs an older release that does not check this. */
         e = ERR_UNHEALTHY;
     } else {
         struct buf b;
@@ -452,8 +452,9 @@ static void on_result(struct reconfigure *x, enum err e)
     node_request_loop_iteration(x->node);
 }
 
-/* True if the membership shows that the change was cancelled. A commit alone does not prove
- * success, because a cancelled change is committed together with the entry that undoes it. */
+/* True if the current membership shows that the change was cancelled. That the change was committed
+ * does not prove success, because cancelling appends a second entry that undoes it, and both
+ * entries commit. */
 static bool was_cancelled(const struct reconfigure *x)
 {
     const struct member *m = cluster_find_member(x->node, x->member);

@@ -39,8 +39,9 @@ enum {
 enum err replica_propose(struct node *n, const struct request *r, struct waiter *t,
                          int64_t lease) MUST_CHECK;
 /* Like replica_propose, for a write that was planned from this member's state. The leader may hold
- * it back briefly, so later proposals can overtake it. `conflicts` counts its lost attempts.
- * After a few, this member gets a turn to retry it undisturbed (write_turn.h). */
+ * it back briefly, so later proposals can overtake it. `conflicts` is the number of earlier
+ * attempts whose compares failed. After a few, the leader holds back competing writes while this
+ * member retries (write_turn.h). */
 enum err replica_propose_planned(struct node *n, const struct request *r, struct waiter *t,
                                  uint8_t conflicts) MUST_CHECK;
 /* Proposes a transaction with the server's own permissions, without a waiter. Returns the errors of
@@ -165,11 +166,11 @@ bool replica_poll_join(struct node *n);
 bool replica_connect_peers(struct node *n); /* logs the reason and returns false on failure */
 
 bool replica_store_is_nearly_full(const struct node *n); /* true above 3/4 of the store's limit */
-/* The last index of the log at startup, less any entries that a leader has discarded since. */
+/* Returns the index of the last log entry that this member had at startup. The result is lowered if
+ * a leader has since truncated the log. */
 uint64_t replica_last_index_at_startup(const struct node *n);
-/* True if this member's readiness no longer depends on a cluster version upgrade. After startup, a
- * member reports "not ready" while it expects the leader to raise the version. Once true, the
- * result stays true. */
+/* False while a newly started member expects the leader to raise the cluster version; it reports
+ * "not ready" during that time. Once true, the result stays true. */
 bool replica_cluster_version_is_settled(const struct node *n);
 /* True if the checkpoint and log that were read at startup leave authentication enabled. */
 bool replica_auth_enabled_on_disk(const struct node *n);

@@ -30,8 +30,8 @@ enum {
     PENDING_RESERVE = 10000,
 };
 
-/* True if too much is pending to accept another proposal. Urgent proposals (lease revocations and
- * the node's own) have higher limits. */
+/* True if too many proposals are pending to accept another. `urgent` selects higher limits, for
+ * lease revocations and the server's own proposals. */
 bool replica_is_overloaded(struct node *n, bool urgent);
 
 /* A lease renewal from a local waiter or from another member. It is queued while the lease is being
@@ -50,7 +50,8 @@ struct disk_job {
     uint32_t next_segment_bytes;
     uint64_t number;          /* number of the newest Raft update in the batch */
     bool spare_used, waiting; /* waiting: the disk was full, so the batch must be retried */
-    bool may_retry; /* set at each disk space check, to allow a retry of the waiting batch */
+    /* True if the batch that found the disk full may be retried. Each disk space check sets it. */
+    bool may_retry;
     int64_t took_us;
     enum err err;
 };
@@ -88,7 +89,9 @@ struct space {
     bool log_blocked; /* the preallocated log space is used up, and a batch is waiting */
     bool quorum_low;  /* on the leader: too few voters have disk space to form a quorum */
     bool logged;      /* the message that writes are refused has been logged */
-    bool was_needed;  /* at the last check, writes could use only the emergency reserve */
+    /* At the last check, the member was full and could accept writes only from the space
+     * reserve. */
+    bool was_needed;
     int64_t reserve_used_bytes;
     /* The store's smallest size since it became full. Growth beyond this size counts against the
      * reserve for emergency writes. */
@@ -156,7 +159,9 @@ struct replica {
     struct storage *storage;
     struct buf records; /* log records waiting for the disk */
     uint64_t records_last, records_number;
-    uint64_t stored_commit;       /* index up to which a restart applies the log without a leader */
+    /* The commit index recorded on disk. After a restart, the log is applied up to here without
+     * waiting for a leader. */
+    uint64_t stored_commit;
     bool log_replayed;            /* the log has been applied up to stored_commit */
     struct worker *disk, *writer; /* the threads that write the log and the checkpoints */
     struct disk_job disk_job;
@@ -180,11 +185,12 @@ struct replica {
     int64_t store_bytes_max;
     struct upkeep *upkeep;
     uint64_t spare; /* number of a preallocated segment; 0 if none */
-    /* Size of the preallocated log segment. While none is preallocated, the value is no larger than
-     * the newest segment in use. */
+    /* The size of the preallocated log segment. If there is none, this is at most the size of the
+     * newest segment in use. */
     uint32_t spare_bytes;
     uint32_t next_segment_bytes; /* from storage_next_segment_bytes */
-    uint64_t auth_index;         /* index of the last auth change or login in the log at startup */
+    /* The index of the last auth change or login in the log that was read at startup. */
+    uint64_t auth_index;
     uint64_t auth_change_index;  /* like auth_index, but ignoring logins */
     /* True if authentication is enabled after applying the checkpoint and log found at startup. */
     bool auth_asked;
@@ -243,7 +249,8 @@ bool restored_dir_matches_options(struct node *n, const struct raft_start *start
 /* Like replica_propose, for a command that another member has forwarded. May also return
  * ERR_NO_LEADER or a validation error. */
 enum err proposer_add_forwarded(struct node *n, struct span command, struct proposal p) MUST_CHECK;
-/* Queues a write that was held back for a turn. It is checked now, like a forwarded command. */
+/* Queues a write that the leader had held back during another member's turn (write_turn.h). The
+ * write is checked for admission now, like a forwarded command. */
 enum err proposer_add_released(struct node *n, struct span command, struct proposal p) MUST_CHECK;
 void proposal_report_failure(struct node *n, const struct proposal *p, enum err e);
 /* Passes an event to Raft with the current time, which Raft uses to check its leader lease.
@@ -271,7 +278,8 @@ void replica_check_for_stall(struct node *n);  /* called every second */
 /* ---- space.c ---- */
 
 void store_space_check_size_limit(struct node *n); /* called after entries were applied */
-/* Measures the disk and the store. lacks_segment: no spare log segment could be allocated. */
+/* Measures disk and store usage, and updates whether they count as full. `lacks_segment` is true if
+ * no spare log segment could be allocated. */
 void store_space_update_usage(struct node *n, bool lacks_segment);
 /* Counts appended log bytes, and checks free disk space after every SPACE_CHECK_BYTES. Call it
  * after each append to the log. */
@@ -297,8 +305,8 @@ void member_health_on_iteration(struct node *n);
 void member_health_on_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 bool member_health_clock_is_suspect(const struct node *n);
 bool member_health_is_fit_to_lead(const struct node *n);
-/* Returns the reason why member `id` would give up leadership again if it were made the leader, or
- * NULL if it would not. */
+/* Returns why member `id` is less fit to lead than this member, such as "its disk is full", or NULL
+ * if it is not. An unfit member would give up the leadership again at once. */
 const char *replica_explain_why_member_cannot_lead(const struct node *n, uint64_t id);
 /* True if so many other voters have full disks that the rest cannot form a quorum. */
 bool replica_full_disks_prevent_quorum(const struct node *n);

@@ -22,8 +22,9 @@ static bool decode(const struct raft_member *members, size_t count, struct membe
     return true;
 }
 
-/* Returns this member's entry in the restored membership if the cluster has never run, else NULL. A
- * restore records no data directory ids (incarnations); the first leader does. */
+/* Returns this member's entry in the membership if the cluster was restored and has not run since.
+ * Otherwise returns NULL. Such a membership has no data directory ids (incarnations), because only
+ * the first leader records them. */
 static const struct peer_info *fresh_self(const struct raft_start *start, uint64_t self,
                                           struct membership *stored)
 {

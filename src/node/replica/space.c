@@ -32,9 +32,9 @@ bool replica_is_too_full_for_writes(const struct node *n)
     return (replica_is_out_of_space(n) || space_of(n)->quorum_low) && !defers_to_leader(n);
 }
 
-/* Returns the size that counts towards the store's limits. It excludes the tombstones at the
- * compact revision, which only a compaction at a later revision can free. If they counted, a full
- * store would refuse the write that creates that later revision, and would stay full. */
+/* Returns the size that counts towards the store's limits. Tombstones at the compact revision are
+ * excluded. Freeing them needs a compaction at a later revision, and so another write. If they
+ * counted, a full store could refuse that write and stay full forever. */
 static int64_t counted_bytes(const struct node *n)
 {
     return (int64_t)kv_used_bytes(n->machine.kv) - (int64_t)kv_held_deletion_bytes(n->machine.kv);
@@ -68,12 +68,11 @@ static bool needs_reserve(const struct node *n, int64_t cost)
     return store_space_is_exhausted(n) || exceeds_backend_quota(n, cost);
 }
 
-/* Returns how many bytes a write of size `cost` counts against the space reserve, which a full
- * member keeps for emergency writes.
+/* Returns how many bytes to deduct from the space reserve for a write of size `cost`.
  *
- * If disk space is low, the charge is higher than `cost`. One log block is added, because even a
- * tiny write may occupy a whole block. Also, the reserve's size assumes that half a log segment is
- * preallocated. If less is, the charge is scaled up in proportion. */
+ * If a disk is nearly full, the reserve has to fit into preallocated log space. Even a tiny write
+ * may occupy a whole log block, so one block is added. The reserve is sized for half a log segment;
+ * if less than that is preallocated, the result is scaled up in proportion. */
 static int64_t charge_of(const struct node *n, int64_t cost)
 {
     const struct replica *r = n->state.replica;

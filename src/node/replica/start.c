@@ -12,14 +12,14 @@ void replica_on_joined(struct node *n, uint64_t cluster, uint64_t member)
     n->header.member_id = member;
 }
 
-/* True if this member must accept the report of peer `id` that this member was removed or replaced.
- * Such a report can be wrong: two clusters restored from one backup have the same ids, so the peer
- * might belong to the other one.
+/* True if this member must believe peer `id`, which reports that this member was removed or
+ * replaced. The report can be wrong: two clusters that were restored from one backup have the same
+ * ids, so the peer might belong to the other cluster.
  *
- * Normally a majority of members must make the report. One peer is enough in two cases. The first
- * is that the membership does not list our data directory's ID; members with empty directories must
- * not outvote the last member that has the data. The second is a removal, reported by a peer whose
- * directory ID is listed. */
+ * If the membership lists our data directory's ID, we normally believe only a majority of members.
+ * A single peer is enough if it reports a removal and its own directory ID is listed. If our ID is
+ * not listed, we believe any peer, so that members with empty directories cannot outvote the last
+ * member that has the data. */
 static bool must_yield(const struct node *n, uint64_t id, unsigned reason)
 {
     const struct member *self = cluster_find_member(n, n->header.member_id);
@@ -108,8 +108,8 @@ static bool open_storage(struct node *n, uint64_t cluster, uint64_t member)
 {
     char why[STORAGE_WHY_MAX];
     struct replica *r = n->state.replica;
-    /* Older releases cannot append to a log with small segments. So use them only on a standalone
-     * server that is not held at an older cluster version, because such a server moves to the
+    /* Start with small log segments only on a standalone server that is not held at an older
+     * cluster version. Older releases cannot append to such a log, but this server moves to the
      * newest version at once. */
     bool small = !n->params.join[0] && !n->params.initial_cluster[0] && !n->params.hold_level;
     struct storage_options o = { .dir = n->params.data_dir,
@@ -143,7 +143,8 @@ static bool auto_join(struct node *n, const struct raft_member *members, size_t 
     if (!open_storage(n, added ? n->header.cluster_id : cluster,
                       added ? n->header.member_id : self))
         return false;
-    if (n->header.member_id != self) /* An added member gets the membership from the leader. */
+    /* This member joined an existing cluster, so the leader sends it the membership. */
+    if (n->header.member_id != self)
         *count = 0;
     return true;
 }
@@ -188,9 +189,9 @@ static bool establish_identity(struct node *n, struct raft_member *members, size
         return false;
     if (!n->params.initial_cluster[0])
         members[0].id = n->header.member_id;
-    /* If the stored cluster id is not the one that this member would have generated alone, the data
-     * directory was created by joining a cluster. Use no initial membership then, so that a member
-     * with an empty log does not start a cluster of its own. */
+    /* A data directory that was created by joining a cluster must get no initial membership, or a
+     * member with an empty log would start a cluster of its own. We recognize it by its cluster id,
+     * which differs from the one that this member would have generated alone. */
     if (!n->params.initial_cluster[0] &&
         n->header.cluster_id != new_cluster_id_from_sole_member(n->header.member_id))
         *count = 0;

@@ -64,15 +64,15 @@ static void release_write(struct node *n, struct held_write *w)
         proposal_report_failure(n, &w->proposal, e);
 }
 
-/* Proposes the contended writes of `member`, which may be 0, and the writes that need not wait.
- * Fails those that are marked as refused. */
+/* Proposes the held writes that no longer have to wait, and the contended writes of `member` (0 for
+ * none). Held writes that are marked as refused fail instead. */
 static void release_writes(struct node *n, uint64_t member)
 {
     struct write_turns *t = &n->state.replica->turns;
     size_t kept = 0, count = 0, first = 0;
     if (!t->held.n)
         return;
-    /* The writes leave the list first, because a callback may propose again. */
+    /* Take the writes off the list before releasing any, because a callback may propose again. */
     struct held_write *released = ARENA_ARRAY(&n->turn, struct held_write, t->held.n);
     for (size_t i = 0; i < t->held.n; i++) {
         const struct proposal *p = &t->held.items[i].proposal;
@@ -87,7 +87,7 @@ static void release_writes(struct node *n, uint64_t member)
             first = i;
     if (count)
         release_write(n, &released[first]);
-    /* The rest keep their order of arrival. */
+    /* The write with the most conflicts went first. Release the others in order of arrival. */
     for (size_t i = 0; i < count; i++)
         if (i != first)
             release_write(n, &released[i]);
@@ -172,7 +172,8 @@ void write_turn_advance(struct node *n)
         release_writes(n, 0);
 }
 
-/* A contended write can stay pending behind a proposal that waits for a read barrier. */
+/* True if a contended write has not been passed to Raft yet. That happens when it is queued behind
+ * a proposal that waits for a read barrier. */
 static bool has_pending_contended_write(const struct replica *r)
 {
     for (size_t i = 0; i < r->submitted.n; i++)
@@ -189,7 +190,7 @@ void write_turn_send_frames(struct node *n)
         t->index = raft_last_index(r->raft);
         struct peer_frame f = { .type = PEER_TURN, .turn = { t->index } };
         if (t->member == n->header.member_id)
-            node_request_loop_iteration(n); /* If its writes were refused, the turn is over. */
+            node_request_loop_iteration(n); /* write_turn_advance may end our own turn now */
         else if (peers_protocol_version(n, t->member) >= peer_since(PEER_TURN))
             peers_send(n, t->member, &f);
     }

@@ -20,9 +20,9 @@
 enum {
     WRITE_TURN_CONFLICTS = 3, /* A write is contended once it has lost this many attempts. */
     WRITE_TURN_MS = 500,      /* the longest turn */
-    /* How long a follower waits for its next turn if the last one timed out. Otherwise it waits as
-     * long as the last one took, so that a slow follower leaves time for the other members. It
-     * does not wait after a turn that delayed none of them. */
+    /* How long a follower must wait for another turn if its last turn timed out. After a normal
+     * turn, it waits as long as that turn took, so that a slow follower leaves time for the other
+     * members. It need not wait if the turn delayed no other member. */
     WRITE_TURN_BACKOFF_MS = 2000,
 };
 
@@ -37,28 +37,31 @@ struct turn_backoff {
 };
 
 struct write_turns {
-    /* The leader's state. */
-    uint64_t member; /* who has the turn; 0 if nobody has */
-    uint64_t index;  /* the index that this member must apply; 0 until it is known */
+    /* The fields from here to `timer` are used on the leader. */
+    uint64_t member; /* the member that has the turn, or 0 */
+    uint64_t index;  /* the log index that `member` must apply; 0 until it is known */
     int64_t since_ms;
     VEC(struct held_write) held; /* in order of arrival */
     size_t held_bytes;
     struct turn_backoff backoffs[RAFT_MEMBERS_MAX];
     struct loop_timer timer;
 
-    /* A follower's state: the sender and index of the TURN that it has not answered yet, or 0. */
+    /* Used on a follower: the leader that sent the last TURN frame, and the log index in that
+     * frame. `granted_by` is 0 once we have replied with TURN_END. */
     uint64_t granted_by, granted_index;
 };
 
 void write_turn_open(struct node *n);
 void write_turn_close(struct node *n);
-/* Returns true if the write must wait, and then keeps the proposal and a copy of the command. */
+/* Holds back a planned write if it must wait for a turn to end or begin. Returns true in that case,
+ * after saving the proposal and a copy of the command. */
 bool write_turn_hold(struct node *n, struct span command, const struct proposal *p);
 /* Ends and begins turns, and releases the writes that need not wait any longer. */
 void write_turn_advance(struct node *n);
 /* Sends TURN or TURN_END if it is due. Called after the pending proposals were submitted. */
 void write_turn_send_frames(struct node *n);
 void write_turn_on_frame(struct node *n, uint64_t from, const struct peer_frame *f);
-/* Ends the peer's turn and drops its held writes. After a restart it uses their ids again. */
+/* Ends a disconnected peer's turn and drops its held writes. They cannot be answered later, because
+ * a restarted peer reuses its request ids. */
 void write_turn_on_peer_lost(struct node *n, uint64_t peer);
 void write_turn_fail_all(struct node *n); /* at shutdown */

@@ -27,7 +27,7 @@ struct config_poll_result {
 /* The state of one request that reads or long-polls configs. It must start zeroed, and live as long
  * as the call. */
 struct config_poll {
-    /* Must be the first field; the calling API sets only request.consistency. */
+    /* This must be the first field. The caller sets only request.consistency. */
     struct call_request request;
     struct span environment, text, labels;
     bool exact;           /* `text` is a key, not a prefix */

@@ -33,9 +33,9 @@ static bool split_range(const struct kv_op *op, struct span *environment, struct
     return true;
 }
 
-/* Records which configs a Spring client has polled. `txn` has one range read for each application
- * prefix and environment, in order of precedence. The reads are grouped by prefix, and each group
- * is recorded once under its joined environment names, such as "prod,default". */
+/* Records which configs a Spring client has polled. `txn` has one range read for each combination
+ * of application prefix and environment, in order of precedence. Each prefix is recorded once, with
+ * its environments joined into one name such as "prod,default". */
 static void record_ranges(struct poll *p, const struct kv_txn *txn, struct arena *arena)
 {
     struct span *done = ARENA_ARRAY(arena, struct span, txn->n_success + 1);
@@ -93,8 +93,9 @@ static void record_call(struct call *call, bool failed)
 void polling_clients_on_rest_response(struct call *call, const struct http_answer *answer)
 {
     const struct rest_call *rest = call->rest;
-    /* Record the client's poll if it read the current values. "Config not found" does not count as
-     * a client failure, because the rollout may be deleting that config. */
+    /* Record the poll unless it asked for a past revision or for the stable values. A "config not
+     * found" response is not counted as a client failure, because a rollout may be deleting that
+     * config. */
     if (rest->labels.len && !rest->revision && !rest->stable)
         record_call(call, answer->status >= 400 && answer->problem != ERR_CONFIG_NOT_FOUND);
 }

@@ -63,8 +63,8 @@ struct resolved_subscriber {
     int64_t waits_since_ms; /* when the pending update first had to wait; 0 if it has not */
     int64_t retry_ms;       /* time of the next attempt to send the update */
     bool forced;            /* send the next message even if no config has changed */
-    /* The client needs a progress message, because flags were sent on its stream since its last
-     * update. */
+    /* True if flags were sent on the client's stream since this subscription's last update. The
+     * client applies them only once this subscription has reported the same revision. */
     bool owes_progress;
     bool failed; /* the subscriber was sent an error, and gets no more updates */
 };
@@ -372,8 +372,9 @@ static uint64_t hash_waves(const struct rollout_view *rollouts)
     return hash;
 }
 
-/* True if delivery tracking or a rollout needs the client to acknowledge a newer revision than the
- * one it was last sent. */
+/* True if the client must be sent a new revision to acknowledge, even though its configs are
+ * unchanged. That is the case if its rollouts have changed, or if /v1/deliveries expects a newer
+ * revision than it was last sent. */
 static bool needs_newer_revision(const struct resolved_subscriber *v, uint64_t waves)
 {
     const struct subscription *u = v->subscription;

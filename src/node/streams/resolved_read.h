@@ -7,7 +7,9 @@
 struct used_secret {
     struct referenced_secret secret;
     enum err err;
-    uint64_t audited; /* number of the last message for which this secret was audited */
+    /* The number of the last message for which this secret got an audit record. Prevents duplicate
+     * records. */
+    uint64_t audited;
 };
 
 struct read_config {
@@ -15,7 +17,8 @@ struct read_config {
     struct span json, value; /* only one of the two is set, depending on wants_values */
     uint8_t type;
     uint64_t hash, template_hash;
-    size_t secrets_end; /* this config's entries in resolved_read.secrets end before this index */
+    /* The index in the read's `secrets` just past the last secret that this config uses. */
+    size_t secrets_end;
 };
 
 struct resolved_view_reader {

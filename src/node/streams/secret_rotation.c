@@ -304,9 +304,9 @@ void secret_rotation_on_subscribe(struct subscription *u, int64_t seen, int64_t 
         return;
     const struct secret_changes *unseen = seen ? search_subscription(&r, u, seen) : NULL;
     int64_t due = runs && u->known ? search_subscription(&r, u, runs)->revision : 0;
-    /* `due` is the revision that the client must acknowledge. Lower it to `seen` if no secret has a
-     * new version after `seen`. In that case `due` is higher only because a secret's metadata was
-     * written later. */
+    /* `due` is the revision that the client must acknowledge. If it exceeds `seen` although no
+     * secret has a newer version, only a secret's metadata has changed. The client is not notified
+     * of that, so expect only `seen`. */
     if (unseen && !unseen->revision && due > seen)
         due = seen;
     if (due)

@@ -21,11 +21,11 @@ void secret_rotation_on_subscribe(struct subscription *u, int64_t seen, int64_t 
 struct secret_watch {
     struct call *call;
     struct span user;
-    int64_t revision; /* the watch has got all configs up to this revision */
+    int64_t revision; /* the watch has received all changes up to this revision */
 };
 void secret_rotation_add_watch(struct secret_rotation *r, const struct secret_watch *w);
-/* The same as secret_rotation_on_subscribe, for a watch that resumes after w->revision. */
+/* Notifies a resuming watch of the secrets that changed after w->revision. */
 void secret_rotation_on_watch_resumed(const struct secret_watch *w);
 
-/* watch_stream.c: calls secret_rotation_add_watch for each watch with secrets=true. */
+/* Calls secret_rotation_add_watch for each watch with secrets=true. Defined in watch_stream.c. */
 void watch_stream_list_secret_watches(struct node *n, struct secret_rotation *r);

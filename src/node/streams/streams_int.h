@@ -92,7 +92,7 @@ void watch_stream_end_absent(struct node *n);
 
 enum {
     PUSH_SUBSCRIPTIONS_MAX = 256, /* per connection */
-    /* A burst may open as many streams as --subscribe-rate allows in this time. */
+    /* The burst size for new streams, expressed as this many milliseconds of --subscribe-rate. */
     PUSH_BURST_MS = 1000,
     PUSH_RETRY_MAX_MS = 60000,   /* longest retry delay for a refused client */
     PUSH_RECONNECT_MIN_MS = 500, /* minimum spread of the clients' reconnect delays */

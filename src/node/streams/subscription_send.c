@@ -238,9 +238,8 @@ static struct rollout_transition newest_step(const struct node *n)
                                         .revision = revision };
 }
 
-/* Restarts the history replay of a lagging subscription at its current position. This is needed
- * when a rollout starts during the replay, because the old history watcher does not cover the keys
- * that hold rollout state. */
+/* Restarts the history replay of a lagging subscription at its current position, this time
+ * including the keys that hold rollout state. Called when a rollout starts during the replay. */
 static void read_waves_too(struct subscription *u, int64_t revision)
 {
     int64_t next = u->behind->next_revision > u->seen ? u->behind->next_revision : u->seen + 1;

@@ -5,8 +5,8 @@
 #include "node/streams/subscription_int.h"
 
 /* A view holds the watchers and encoded changes for one set of keys, called its scope. All
- * subscribers to that scope share the view. The view is the scope's owner while it has
- * subscribers. */
+ * subscribers to that scope share the view. While there are any, the scope's `owner` points to
+ * it. */
 struct view {
     /* The subscribed keys; the view holds a counted reference to the scope. */
     struct delivery_scope *scope;
@@ -44,8 +44,8 @@ struct subscription {
     struct watcher *behind;
     /* Where the client's acknowledgements are recorded; NULL if the client has no name. */
     struct delivery_sub *known;
-    /* The revision that the client resumed from, or 0. It is set if the client's labels may have
-     * changed since then, which would give it different rollout values. */
+    /* If the client's labels may have changed while it was disconnected, the revision that it
+     * resumed from; otherwise 0. Different labels can select different rollout values. */
     int64_t relabeled;
     bool wants_secrets; /* the client is notified of changed secrets */
     /* These fields of the subscribe message are stored right after this struct. */

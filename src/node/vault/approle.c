@@ -27,7 +27,8 @@ static json_t *from_binary(struct vault_work *w, struct span bytes)
     return vault_autorelease(w, bearer_role_to_json(&r));
 }
 
-/* True if the role ID embeds the role's name, in which case a login needs no index entry. */
+/* True if the role ID has the form "RANDOM.NAME". A login then finds the role by name, so the ID
+ * needs no index entry. */
 static bool id_names_role(const char *id, const char *name)
 {
     return strcspn(id, ".") == BEARER_ROLE_RANDOM && id[BEARER_ROLE_RANDOM] &&
@@ -156,9 +157,10 @@ static bool add_to_filter(void *context, struct span key, const struct kv_versio
     return true;
 }
 
-/* A quick check whether a role under `prefix` may have the role ID `id`, given as a JSON string. It
- * uses a set of ID hashes, which is rebuilt once after each change to the roles. Without it, any
- * unauthenticated client could cause a scan of all roles by sending a wrong ID. */
+/* False if no role under `prefix` has the role ID `id`, which is given as a JSON string; true if
+ * one may have it. The check uses a set of ID hashes, which is rebuilt after each change to the
+ * roles. Without it, any unauthenticated client could cause a scan of all roles by sending a wrong
+ * ID. */
 static bool filter_has(struct vault_state *state, const struct kv *kv, struct span prefix,
                        struct span id)
 {
@@ -324,8 +326,8 @@ static bool update_role_id(struct vault_work *w, const struct role *r, const cha
     return true;
 }
 
-/* Creates or updates a role. On the built-in mount, a role that root creates without policies logs
- * in as the user of the same name. */
+/* Creates or updates an AppRole. If root creates one on the built-in mount and gives it no
+ * policies, its logins act as the confman user of the same name. */
 static bool update_role(struct vault_work *w, struct role r, json_t *fields)
 {
     const char *before = jsonr_get_string(r.record, "role_id");
@@ -406,8 +408,8 @@ bool vault_on_approle_field(struct vault_work *w)
     json_t *all = vault_autorelease(
         w, vault_fields_with_defaults(VAULT_APPROLE_FIELDS, reads ? r.record : NULL));
     json_t *one = json_pack("{sO}", field, json_object_get(all, field));
-    /* "policies" and "period" are Vault's old names for token_policies and token_period, and the
-     * only paths without a dash. For them, return the value under the old name too. */
+    /* The paths "policies" and "period", the only ones without a dash, are Vault's old names for
+     * token_policies and token_period. Return their value under the old name too. */
     if (reads && !strchr(w->names.word, '-'))
         json_object_set(one, w->names.word, json_object_get(all, w->names.word));
     return reads ? vault_respond_data(w, one) : update_role(w, r, vault_autorelease(w, one));

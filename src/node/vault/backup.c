@@ -308,11 +308,12 @@ static bool restore_versions(struct vault_work *w, struct vault_key *k, json_t *
     return true;
 }
 
-/* Restores the original min_available_version and min_decryption_version from `minimums`. A backup
- * has raised values if the key's version numbers start far above 1, as after a forced failover
- * (core/region/era.h). Vault's format can express that only as if the lower versions had been
- * trimmed. Keeping the raised values would permanently disable lower versions that another region
- * created. */
+/* Sets min_available_version and min_decryption_version of a restored key back to the original
+ * values in `minimums`.
+ *
+ * After a forced failover (core/region/era.h), a key's version numbers can start far above 1.
+ * Vault's backup format can express that only by raising both settings. If they stayed raised,
+ * lower versions that another region created could never be used. */
 static void restore_minimums(struct vault_key *k, json_t *minimums)
 {
     int64_t first = jsonr_get_integer(minimums, "min_available_version");

@@ -85,9 +85,9 @@ bool vault_on_cubbyhole(struct vault_work *w)
 
 /* ---- response wrapping ---- */
 
-/* Ties the wrapping token `t` to the user of the token `creator`, and to that user's login
- * credential. `t` becomes invalid when either of them does, but not when only `creator` is revoked.
- * For an administrator, `t` is tied only to the user. */
+/* Makes the wrapping token `t` depend on the user of the token `creator`, and on the credential
+ * that the user logged in with. Revoking either invalidates `t`; revoking only `creator` does not.
+ * If the user is an administrator, `t` depends only on the user. */
 static void bind_to_creator(struct vault_work *w, const struct bearer_token *creator,
                             struct bearer_token *t)
 {

@@ -6,12 +6,11 @@
  * check whether the credential that created it was revoked. */
 enum { UNRECORDED_ORIGIN_TTL_MS = 3600 * 1000 };
 
-/* Clears the origin of token `t`, and limits its lifetime instead. The origin is the credential
- * whose revocation also revokes the token. This is used during an upgrade, while older members
- * cannot read origins.
+/* Limits the lifetime of token `t` instead of recording its origin, the credential whose revocation
+ * also revokes the token. This is used during an upgrade, while older members cannot read origins.
  *
- * UNRECORDED_ORIGIN_TTL_MS does not apply to a token that depends only on a password or a parent
- * token, because the periodic scan fills in its origin after the upgrade. */
+ * A token that depends only on a password or a parent token is exempt from
+ * UNRECORDED_ORIGIN_TTL_MS, because the periodic scan fills in its origin after the upgrade. */
 static void replace_origin_by_deadline(struct vault_work *w, struct bearer_token *t)
 {
     enum bearer_origin_kind kind = t->origin.kind;
@@ -142,9 +141,10 @@ static void assign_policies(struct vault_work *w, const struct vault_login *l,
         t->alias_meta = vault_encode_json(w, l->meta);
 }
 
-/* Ties a token to its auth method, so that disabling the method revokes it. For a built-in method,
- * a compare makes the login retry if the method is disabled concurrently. That compare is skipped
- * with regions, because a transaction on region-local keys cannot compare a replicated key. */
+/* Ties a token to its auth method, so that disabling the method revokes the token. A built-in
+ * method has no record, so a compare instead makes the login retry if the method is disabled
+ * concurrently. With regions there is no such compare, because a transaction on region-local keys
+ * cannot compare a replicated key. */
 static void bind_to_mount(struct vault_work *w, struct bearer_token *t)
 {
     if (w->mount.record)
@@ -343,8 +343,8 @@ static bool wants_orphan(struct vault_work *w, json_t *role)
 }
 
 /* Ties the new token `t` to the credential that its creator logged in with, so that revoking the
- * credential revokes the token. An orphan token is left independent if it has its own list of
- * policies or belongs to root. That exception needs "sudo", as -orphan does in Vault. */
+ * credential revokes the token. The exception is an orphan token that has its own list of policies
+ * or belongs to root. As with -orphan in Vault, its creator must have the "sudo" capability. */
 static void set_origin(struct vault_work *w, json_t *role, struct bearer_token *t)
 {
     const struct bearer_token *creator = &w->caller.token;

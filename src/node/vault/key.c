@@ -90,13 +90,13 @@ static void insert_version(struct secret_keys *all, const struct secret_key *v)
     all->items[at] = *v;
 }
 
-/* Returns the name of a setting that must still be enabled before `other` may be exported or backed
- * up, or NULL if there is none. `other` is an archived transit key that another region wrote under
- * the same name as `k`.
+/* Returns the name of a setting that forbids exporting or backing up `other`, or NULL if none does.
+ * `other` is an archived transit key that another region created under the same name as `k`.
  *
- * A setting counts as enabled if `other` has it, or if `k` has "kept_SETTING", which only the
- * config endpoint of `k` sets. The ordinary settings of `k` do not count. Otherwise anyone could
- * expose `other` by creating an exportable key with its name. */
+ * A setting such as "exportable" counts as enabled if `other` has it, or if `k` has
+ * "kept_exportable", which only the config endpoint of `k` sets. It is not enough that `k` itself
+ * is exportable, because anyone could then expose `other` by creating an exportable key with its
+ * name. */
 static const char *missing_setting(struct vault_work *w, const struct vault_key *k,
                                    const struct vault_key *other, enum vault_disclosure what)
 {

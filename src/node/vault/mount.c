@@ -221,8 +221,8 @@ static json_t *record_of(struct vault_work *w, const struct vault_mount *m)
 }
 
 /* Fills in `m` from `d`, a mount that became inactive by losing a conflict between regions
- * (core/mount). If `d` has no stored record, `m` gets default settings. Its UUID is then chosen so
- * that the mount accessor, which is derived from the UUID, stays the same. */
+ * (core/mount). If `d` has no stored record, `m` gets default settings and a UUID from which the
+ * mount's original accessor is derived. */
 static void from_displaced(struct vault_work *w, const struct mount *d, struct vault_mount *m)
 {
     const char *name = mount_name(d, w->arena);
@@ -587,8 +587,8 @@ static void remove_accessors(struct vault_work *w, const struct vault_mount *m)
 }
 
 /* Returns another auth method that stores its roles or users under the same keys as `m`, or NULL.
- * This can happen after a conflict between regions. If `placed` is set, methods that are inactive
- * and have no mount record are ignored. */
+ * Two methods can share keys after a conflict between regions. If `placed` is set, only methods
+ * that are active or have a mount record count. */
 static const struct mount *sharing_roles(struct vault_work *w, const struct vault_mount *m,
                                          bool placed)
 {
@@ -600,8 +600,8 @@ static const struct mount *sharing_roles(struct vault_work *w, const struct vaul
     return x;
 }
 
-/* Deletes the mount's data whose keys contain its storage name (`m->store`) but not its type, and
- * frees that name for reuse. All mounts with the same storage name share this data. */
+/* Deletes the data that all mounts with the storage name `m->store` share, whatever their type, and
+ * frees that name for reuse. */
 static void remove_store(struct vault_work *w, const struct vault_mount *m)
 {
     if (mount_is_auth_path(m->path))
@@ -645,9 +645,8 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
     }
     if (mount_is_auth_path(m->path))
         remove_accessors(w, m);
-    /* Write a marker key that revokes all tokens that this built-in auth method has issued.
-     * Deleting the mount's accessor revokes only the tokens that store that accessor, and tokens of
-     * a built-in method may not. */
+    /* Tokens of a built-in auth method may not store a mount accessor, so deleting the accessors
+     * does not revoke them. Write a marker key that does. */
     if (is_built_in_auth(m->store))
         vault_put(w, VAULT_TEXT(w, BEARER_MOUNT_MARKERS "%s", m->store),
                   span_text(vault_make_uuid(w, NULL)));

@@ -73,9 +73,9 @@ size_t vault_policy_size(struct vault_work *w, const char *name)
     return text_of(w, name).len;
 }
 
-/* True if a name in the token's policy list grants the confman role of that name. False if a policy
- * has or had that name, because deleting a policy must never add permissions. Also false if the
- * role was created after the token. */
+/* True if a name in the token's policy list grants the confman role of that name. It does not if a
+ * policy has that name, or once had it, because deleting a policy must never add permissions. Nor
+ * does it if the role was created after the token. */
 bool vault_policy_name_is_role(struct vault_work *w, const struct bearer_token *t, const char *name)
 {
     for (struct span rest = t->unknown_names; rest.len;)
@@ -116,9 +116,9 @@ const char *vault_restore_role_name_case(struct vault_work *w, const char *name)
     return find_roles(w, name, &role) == 1 ? role : name;
 }
 
-/* Adds a warning to the response if the policy has a "deny" rule that will not fully apply to
- * confman users. The policy "default" does not apply to them at all. A policy that is named after
- * one of their roles does, but only in the Vault API. */
+/* Adds a warning to the response if the policy has a "deny" rule that confman users can get around.
+ * The policy "default" does not apply to those users at all. A policy with the name of one of their
+ * roles applies only in the Vault API. */
 static void warn_if_deny_cannot_bind(struct vault_work *w, const char *name, json_t *rules)
 {
     const char *role = NULL;

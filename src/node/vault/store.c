@@ -99,7 +99,7 @@ json_t *vault_list_key_names(struct vault_work *w, const char *prefix, bool deep
             key.len = slash ? (size_t)(slash - key.data) + 1 : key.len;
             vault_list_insert_sorted(names, span_from(key, skip));
         }
-        /* Continue after the last key, or after its entire folder. */
+        /* Continue after the last key. If that key was in a subfolder, skip the whole subfolder. */
         range.key =
             slash ? kv_prefix_end(key, w->arena) : span_of(arena_text(w->arena, key), key.len + 1);
     }

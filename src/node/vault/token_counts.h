@@ -12,7 +12,8 @@ struct token_counts {
     enum { TOKEN_COUNTS_IDLE, TOKEN_COUNTS_PARTIAL, TOKEN_COUNTS_COMPLETE } state;
     /* Maps the hash of a token owner to its number of tokens. The number is cast to a pointer. */
     struct map by_owner;
-    struct buf next; /* While the counts are partial, they cover the keys before this one. */
+    /* While counting is in progress, the first token key that is not counted yet. */
+    struct buf next;
     uint64_t seed;
 };
 
