@@ -273,8 +273,10 @@ static void apply_consistency(struct rest_call *c)
  * is never stale. */
 static enum err check_staleness(struct rest_call *c, bool reads, const char **detail)
 {
-    if (!reads || !(routes[c->route].options & STALE))
+    if (!reads)
         return http_refuse(detail, ERR_BAD_REQUEST, "max_staleness_ms is for reads");
+    if (!(routes[c->route].options & STALE))
+        return http_refuse(detail, ERR_BAD_REQUEST, "this route does not accept max_staleness_ms");
     c->bounded = c->request.serializable || c->service;
     return ERR_OK;
 }
