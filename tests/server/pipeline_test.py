@@ -200,6 +200,17 @@ class RateTest(DiscoveryTest):
         self.must("PUT", "/v1/quotas/prefix/", {"rate": 1, "burst": 1})
         self.assert_limited("GET", "/v1/drafts")
 
+    def test_keys_that_the_server_derives_from_a_name(self):
+        query = {"Name": "q", "Service": {"Service": "web"}}
+        path = "query/" + self.must("POST", "query", query)["ID"]
+        lease = self.must("POST", "/v3/lease/grant", {"TTL": 3600})["ID"]
+        for prefix in ("job/", "confman/query/q/"):
+            self.must("PUT", "/v1/quotas/prefix/" + prefix, {"rate": 1, "burst": 1})
+        self.assert_limited("PUT", path, query)
+        self.assert_limited("GET", path)
+        for route in ("/v3/lock/lock", "/v3/election/campaign"):
+            self.assert_limited("POST", route, {"name": b64("job"), "lease": lease})
+
     def test_only_permitted_callers_use_up_a_prefix(self):
         self.enable_auth()
         outsider = self.add_reader("outsider", "other/")

@@ -161,6 +161,20 @@ class TokenTest(Case):
         self.root.native("DELETE", "quotas/prefix/confman/secret/")
         self.assertEqual(self.successes(once, "GET", "secret/data/app/a"), 1)
 
+    def test_a_child_token_shares_the_rate_limit_of_its_creator(self) -> None:
+        self.root.write("sys/policy/maker", policy=rule("auth/token/create", "update"))
+        role = self.root.approle("maker", policies="app,maker")
+        creators = {"root": self.root,
+                    "vault:approle:maker": self.nobody.login("approle/login", **role)}
+        for user, creator in creators.items():
+            child = creator.login("token/create", policies=["app", "maker"], display_name="other")
+            grandchild = child.login("token/create", policies=["app"])
+            self.root.native("PUT", "quotas/user/" + user, rate=1, burst=1)
+            for token in child, grandchild:
+                wait_until(lambda: token.status("secret/data/app/a") == 429, 30, user)
+            self.root.native("DELETE", "quotas/user/" + user)
+            self.assertEqual(grandchild.status("secret/data/app/a"), 200)
+
     def test_other_failed_requests_are_uses_of_the_token(self) -> None:
         for path in "secret/data/other", "secret/data/app/absent", "no/such/route":
             once = self.root.login("token/create", num_uses=1, policies=["app"])

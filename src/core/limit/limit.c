@@ -337,13 +337,16 @@ static int64_t look_below(struct limit_table *t, struct span prefix, int64_t now
 }
 
 /* Skips the entries that have the current stamp. With `trees`, the keys are prefixes. */
-static int64_t take(struct limit_table *t, struct entry *who, const struct span *keys, size_t n,
-                    bool trees, int64_t now_ms)
+static int64_t take(struct limit_table *t, const struct span *users, size_t n_users,
+                    const struct span *keys, size_t n, bool trees, int64_t now_ms)
 {
     int64_t wait = 0;
     t->looked.n = 0;
-    if (who)
-        wait = look(t, who, now_ms);
+    for (size_t i = 0; i < n_users; i++) {
+        struct entry *e = find(&t->of[LIMIT_USER], users[i]);
+        int64_t this = e ? look(t, e, now_ms) : 0;
+        wait = this > wait ? this : wait;
+    }
     for (size_t i = 0; i < n; i++)
         for (struct entry *e = longest(t, keys[i]); e; e = e->parent) {
             int64_t this = look(t, e, now_ms);
@@ -362,14 +365,21 @@ int64_t limit_take(struct limit_table *t, struct span user, const struct span *k
                    int64_t now_ms)
 {
     t->stamp++;
-    return take(t, find(&t->of[LIMIT_USER], user), keys, n, false, now_ms);
+    return take(t, &user, 1, keys, n, false, now_ms);
+}
+
+int64_t limit_take_with_owner(struct limit_table *t, struct span user, struct span owner,
+                              const struct span *keys, size_t n, int64_t now_ms)
+{
+    t->stamp++;
+    return take(t, (struct span[]){ user, owner }, 2, keys, n, false, now_ms);
 }
 
 int64_t limit_take_trees(struct limit_table *t, struct span user, const struct span *prefixes,
                          size_t n, int64_t now_ms)
 {
     t->stamp++;
-    return take(t, find(&t->of[LIMIT_USER], user), prefixes, n, true, now_ms);
+    return take(t, &user, 1, prefixes, n, true, now_ms);
 }
 
 int64_t limit_take_more(struct limit_table *t, const struct span *counted, size_t n_counted,
@@ -379,7 +389,7 @@ int64_t limit_take_more(struct limit_table *t, const struct span *counted, size_
     for (size_t i = 0; i < n_counted; i++)
         for (struct entry *e = longest(t, counted[i]); e; e = e->parent)
             e->stamp = t->stamp;
-    return take(t, NULL, keys, n, false, now_ms);
+    return take(t, NULL, 0, keys, n, false, now_ms);
 }
 
 /* ---- checkpoint: varint count; then each: kind, name, keys, bytes, rate, burst ---- */

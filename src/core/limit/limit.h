@@ -90,6 +90,9 @@ void limit_change_held(struct limit_table *t);
  * monotonic. */
 int64_t limit_take(struct limit_table *t, struct span user, const struct span *keys, size_t n,
                    int64_t now_ms);
+/* Like limit_take, but also counts the request for `owner`, who created the user's token. */
+int64_t limit_take_with_owner(struct limit_table *t, struct span user, struct span owner,
+                              const struct span *keys, size_t n, int64_t now_ms);
 /* The same for a request that reads everything below these prefixes, so that it also touches the
  * limits of longer ones. */
 int64_t limit_take_trees(struct limit_table *t, struct span user, const struct span *prefixes,

@@ -13,6 +13,7 @@
 struct rated_keys {
     struct span *items; /* NULL while the keys are only counted */
     size_t n;
+    struct arena *arena;
 };
 
 static void add_key(struct rated_keys *keys, struct span key)
@@ -57,7 +58,7 @@ static void add_request_keys(struct rated_keys *keys, const struct request *r)
     } else if (r->type == REQUEST_DELETE) {
         add_key(keys, r->del.key);
     } else if (names_election(r)) {
-        add_key(keys, r->election.name);
+        add_key(keys, ARENA_JOIN(keys->arena, r->election.name, SPAN("/")));
     } else if (r->type == REQUEST_PROCLAIM) {
         add_key(keys, r->election.key);
     } else if (r->type == REQUEST_WATCH_ADD) {
@@ -67,11 +68,12 @@ static void add_request_keys(struct rated_keys *keys, const struct request *r)
 
 static struct rated_keys keys_of(struct node *n, const struct request *r)
 {
-    struct rated_keys keys = { 0 };
+    struct rated_keys keys = { .arena = &n->turn };
     if (!r || !limit_rates(n->machine.limit))
         return keys;
     add_request_keys(&keys, r);
-    keys = (struct rated_keys){ .items = ARENA_ARRAY(&n->turn, struct span, keys.n + 1) };
+    keys.items = ARENA_ARRAY(&n->turn, struct span, keys.n + 1);
+    keys.n = 0;
     add_request_keys(&keys, r);
     return keys;
 }
@@ -226,10 +228,14 @@ enum err admit_check_rate_limit(struct call *call, struct span user, const struc
     struct node *n = call->node;
     if (!limit_rates(n->machine.limit))
         return ERR_OK;
+    int64_t now_ms = loop_now_ms(n->loop);
+    if (call->token_owner)
+        return refuse_if_waiting(call,
+                                 limit_take_with_owner(n->machine.limit, user, *call->token_owner,
+                                                       keys, n_keys, now_ms));
     /* Other lists do not count for longer prefixes, or one exhausted limit would block every wide
      * list. Spring's clients have no narrower request, so its reads do. */
     bool trees = call->rest && call->rest->route == ROUTE_SPRING;
-    int64_t now_ms = loop_now_ms(n->loop);
     return refuse_if_waiting(call,
                              trees ? limit_take_trees(n->machine.limit, user, keys, n_keys, now_ms)
                                    : limit_take(n->machine.limit, user, keys, n_keys, now_ms));

@@ -22,6 +22,15 @@ static enum err authorize(struct consul_query *q, enum call_verb verb, struct sp
         call_acl_resource_for_key(verb, prepared_query_key(name, &q->owner->node->turn)));
 }
 
+/* Charges the request to the rate limits on one query's key. The pipeline has counted it only for
+ * the prefix of all queries, because it did not know the query's name. */
+static enum err rate_limit(struct consul_query *q, struct span name)
+{
+    const struct request counted = { .type = REQUEST_RANGE, .range.key = SPAN(PREPARED_KEYS) };
+    struct span key = prepared_query_key(name, &q->owner->node->turn);
+    return q->request.conflicts ? ERR_OK : call_rate_limit_keys(q->owner, &counted, &key, 1);
+}
+
 static void respond_with_text(struct consul_query *q, int status, struct span text)
 {
     struct http_answer a;
@@ -121,6 +130,8 @@ static void read_one(struct consul_query *q)
         return;
     }
     enum err e = authorize(q, CALL_READ, found.name);
+    if (e == ERR_OK)
+        e = rate_limit(q, found.name);
     if (e != ERR_OK) {
         consul_respond_error(q->owner, e);
         return;
@@ -256,6 +267,8 @@ static void write_definition(struct consul_query *q)
     enum err e = old ? authorize(q, CALL_DELETE, old->name) : ERR_OK;
     if (e == ERR_OK && q->call.definition.len)
         e = authorize(q, CALL_PUT, q->call.query_name);
+    if (e == ERR_OK)
+        e = rate_limit(q, old && !q->call.definition.len ? old->name : q->call.query_name);
     const char *conflict = e == ERR_OK && q->call.definition.len ? find_conflict(q, old) : NULL;
     if (e != ERR_OK)
         consul_respond_error(q->owner, e);

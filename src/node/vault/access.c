@@ -109,17 +109,37 @@ static enum err authenticate(struct vault_work *w)
     return enabled ? auth_login(auth_of(w), r.author, r.auth_revision) : ERR_OK;
 }
 
+/* Returns the user name under which the token appears in the audit log and in quotas. */
+static struct span token_user_name(struct vault_work *w, const struct bearer_token *t)
+{
+    if (!t->chosen)
+        return t->user;
+    return span_text(VAULT_TEXT(w, "vault:%s:%s", arena_text(w->arena, t->display),
+                                basename(arena_text(w->arena, t->role.len ? t->role : t->user))));
+}
+
+/* Counts a token with its own policies against the rate limit of the login that it descends from.
+ * Its creator chooses the token's name, and could otherwise escape the limit by creating tokens. */
+static void set_token_owner(struct vault_work *w, const struct bearer_token *t)
+{
+    if (!t->chosen || w->call->token_owner || !limit_rates(w->node->machine.limit))
+        return;
+    struct bearer_token login = *t;
+    for (int i = 0; !t->user.len && i <= CLIENT_TOKEN_GENERATIONS_MAX; i++)
+        if (!vault_load_parent_token(w, &login))
+            break;
+    struct span *owner = ARENA_NEW(&w->call->arena, struct span);
+    *owner = arena_copy(&w->call->arena, t->user.len ? t->user : token_user_name(w, &login));
+    w->call->token_owner = owner;
+}
+
 void vault_set_caller(struct vault_work *w, const struct bearer_token *t)
 {
-    struct span name = t->user;
     if (!auth_enabled(auth_of(w)))
         return;
-    if (t->chosen)
-        name =
-            span_text(VAULT_TEXT(w, "vault:%s:%s", arena_text(w->arena, t->display),
-                                 basename(arena_text(w->arena, t->role.len ? t->role : t->user))));
     w->call->caller.said = SPAN_NONE;
-    login_set_identity(w->call, name, false);
+    set_token_owner(w, t);
+    login_set_identity(w->call, token_user_name(w, t), false);
     call_copy_login_identity_to_request(&w->pipeline);
 }
 

@@ -60,6 +60,17 @@ static void add_stored_creators(struct vault_work *w, const struct bearer_token 
     }
 }
 
+bool vault_load_parent_token(struct vault_work *w, struct bearer_token *t)
+{
+    struct bearer_token parent;
+    struct span key = bearer_parent(t, w->arena);
+    const struct kv_version *v = key.len ? secrets_store_get(w->node, key) : NULL;
+    if (!v || bearer_token_read(kv_value(v), &parent) != ERR_OK)
+        return false;
+    *t = parent;
+    return true;
+}
+
 const struct vault_creator *vault_list_token_creators(struct vault_work *w,
                                                       const struct bearer_token *t)
 {
@@ -74,9 +85,7 @@ const struct vault_creator *vault_list_token_creators(struct vault_work *w,
                     &list);
     for (int i = 0; i <= CLIENT_TOKEN_GENERATIONS_MAX; i++) {
         add_stored_creators(w, t, above.creators, &list);
-        struct span parent = bearer_parent(&above, w->arena);
-        const struct kv_version *v = parent.len ? secrets_store_get(w->node, parent) : NULL;
-        if (!v || bearer_token_read(kv_value(v), &above) != ERR_OK)
+        if (!vault_load_parent_token(w, &above))
             break;
         add_creator(w, t, &above, &list);
     }

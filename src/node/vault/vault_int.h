@@ -296,6 +296,8 @@ struct vault_creator {
     struct bearer_token token;
     struct vault_creator *next;
 };
+/* Replaces *t by the token that created it. Returns false if t has no parent token. */
+bool vault_load_parent_token(struct vault_work *w, struct bearer_token *t);
 /* Lists the creators whose "deny" rules also bind t. The list is valid during this pass. */
 const struct vault_creator *vault_list_token_creators(struct vault_work *w,
                                                       const struct bearer_token *t);
