@@ -144,8 +144,9 @@ bool ca_is_serial_revoked(const struct ca_state *a, struct span serial)
 bool ca_revoke_serial(struct ca_state *a, struct span serial, int64_t now_s, bool drop)
 {
     size_t kept = 0;
-    /* Drop an expired certificate's serial number only if the list is full. Even a trusted clock
-     * can be wrong, so a certificate that looks expired may still be valid. */
+    /* Drop an expired certificate's serial number only when the list is full and the space is
+     * needed. Our clock could be wrong, and a certificate that only looks expired would become
+     * valid again. */
     drop = drop && a->n_revoked == AUTHORITY_REVOKED_MAX && !ca_is_serial_revoked(a, serial);
     for (size_t i = 0; i < a->n_revoked; i++)
         if (drop && a->revoked_until_s[i] <= now_s) {

@@ -112,8 +112,8 @@ void ca_encode_join_token(const struct ca_join_token *j, struct buf *out);
  * Until then the shared issuer signs. */
 
 enum {
-    /* Intermediate CAs per region: one for each of the two all-region signers that exist during a
-     * rotation, and one for the retired issuer. */
+    /* The most intermediate CAs that a region has. It needs one for each shared issuer, and there
+     * are up to three of those: the old and the new one during a rotation, and the retired one. */
     AUTHORITY_ISSUERS_MAX = 3,
     AUTHORITY_KNOWN_MAX = 64,
     AUTHORITY_REGION_REVOKED_MAX = 100,
@@ -123,7 +123,8 @@ struct ca_regional_issuer {
     /* Hash of the shared (all-region) issuer that this regional issuer belongs to. */
     int64_t parent;
     struct span certificate, key, revocations;
-    /* When this issuer may start signing; 0 until every region distributes its revocation list. */
+    /* The time from which this issuer may sign. It is 0 until all regions distribute this issuer's
+     * revocation list to their sidecars. */
     int64_t from_s;
 };
 
@@ -187,9 +188,9 @@ struct ca_serial_list ca_list_revoked_serials(const struct ca_state *a,
  * all-region issuer that it belongs to is gone from `a`. A revoked serial is obsolete once the home
  * region has stored it in `a`. */
 void ca_prune_region_record(const struct ca_state *a, struct ca_region_record *regional);
-/* Updates this region's CA record from the all-region record and those of the other regions.
- * Returns true if this region can finish the current rotation step as soon as all its sidecars have
- * received that step. */
+/* Updates this region's CA record from the shared CA state `a` and the other regions' records.
+ * Returns true if the only thing that the current rotation step may still need from this region is
+ * delivery to its sidecars. */
 bool ca_update_region_record(const struct ca_state *a, struct ca_region_records *all,
                              int64_t now_s);
 /* True if a rotation is waiting for this region. */

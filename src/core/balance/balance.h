@@ -47,7 +47,7 @@ struct balance_target {
     uint32_t ejections; /* number of recent ejections */
     bool home;          /* in the caller's zone */
     bool out;           /* currently ejected */
-    /* If the target is ejected, when the ejection ends; otherwise when its last ejection ended. */
+    /* when the target's current ejection will end, or when its last one ended */
     int64_t turn_ms;
 };
 

@@ -49,7 +49,8 @@ static struct zones zone_multipliers(struct balance_target *const *targets, size
 
 static void make_alias(struct balance_table *t, struct alloc *alloc)
 {
-    /* Each slot's share that is not assigned yet, multiplied by the number of slots. */
+    /* left[i] is the part of slot i's share that has not been assigned yet. It is multiplied by the
+     * number of slots, so that an average slot has exactly t->shares. */
     uint64_t *left = mem_alloc(alloc, t->n * sizeof(*left));
     uint32_t *work = mem_alloc(alloc, t->n * sizeof(*work));
     /* `work` holds two stacks: small shares from the front, large ones from the back. */

@@ -194,8 +194,8 @@ void catalog_instance_remove(struct catalog *c, struct catalog_instance *i)
     struct catalog_agent *a = i->agent;
     if (i->record)
         catalog_unindex_checks(c, i);
-    /* Remove the instance from the address index by giving it a host name address, which is never
-     * indexed. */
+    /* Remove the instance from the index of IP addresses. Setting its address to a host name does
+     * that, because host names are not indexed. */
     catalog_set_instance_address(c, i, &(struct catalog_address){ .host = CATALOG_HOST_NAME });
     if (i->service) {
         struct catalog_service *s = i->service;
@@ -269,9 +269,9 @@ static void place_instance(struct catalog *c, struct catalog_instance *i, struct
     catalog_list_add(hidden ? &s->hidden : &s->instances, c->alloc, i, catalog_compare_by_agent);
 }
 
-/* Raises the service's revision to at least the newest revision of the keys of `node`, a host that
- * runs an instance of the service. Normally touch_all does this when the host changes. But a
- * rebuild of the index may load the host first, before it is known which services run there. */
+/* Raises the service's revision to that of `node`, a host that runs one of its instances, if the
+ * host's keys are newer. Normally touch_all does this when the host changes. During a rebuild of
+ * the index it cannot, because the host may be loaded before its services. */
 static void inherit_node_revisions(struct catalog *c, struct catalog_service *s,
                                    const struct catalog_instance *node)
 {
@@ -399,8 +399,8 @@ static void touch_all(struct catalog *c, const struct catalog_key_parts *p, int6
 }
 
 /* Returns the current version of one of an instance's keys, preferring an uncommitted value from
- * the overlay. The index's revisions and tombstones ignore the overlay, so that they are the same
- * on every member. */
+ * the overlay. Also updates *revision and the tombstone index, but only from committed values, so
+ * that they are the same on every member. */
 static const struct kv_version *read_version(struct catalog *c, const struct kv *kv,
                                              enum catalog_key_kind kind,
                                              const struct catalog_key_parts *p, int64_t *revision)

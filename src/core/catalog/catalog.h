@@ -108,9 +108,9 @@ struct catalog_check {
      * result counts. For warnings, 0 means never. */
     uint16_t failures, warnings, successes;
     int64_t interval_ms, timeout_ms; /* for checks that members probe */
-    /* A ttl_ms of 0 means no TTL. Despite its name, hide_after_ms is how long the check may be
-     * critical before the instance is deregistered. If hide_after_ms is 0, the instance is instead
-     * hidden from lookups after CATALOG_HIDE_MS. */
+    /* ttl_ms is the check's TTL, or 0 if it has none. Despite its name, hide_after_ms is how long
+     * the check may be critical before the instance is deregistered. If it is 0, the instance is
+     * hidden from lookups after CATALOG_HIDE_MS instead. */
     int64_t ttl_ms, hide_after_ms;
     enum catalog_status initial;
     /* catalog_read_instance_record fills in the remaining fields from the health record. */
@@ -225,12 +225,13 @@ struct catalog_service {
     struct catalog_list hidden;
     struct catalog_list by_id; /* visible and hidden instances, by ID and agent */
     int64_t revision;
-    /* The value of catalog.turn when this service was last added to the list of changed queries. It
-     * prevents duplicate entries. */
+    /* The value of catalog.turn when this service was last added to the list of changed queries, so
+     * that it is added only once per batch of changes. */
     uint64_t touched;
     uint32_t n_tombstones; /* number of recently deregistered instances */
-    /* `listed` is this service's part of the hash of the service list. `stale` means that it must
-     * be recomputed. */
+    /* Each namespace has a hash of its list of services, which wakes blocking queries when it
+     * changes. `listed` is this service's contribution to it, and `stale` is set if `listed` is out
+     * of date. */
     bool stale;
     uint64_t listed;
     int64_t buried; /* revision of the service's newest tombstone (deregistration) */
@@ -527,9 +528,9 @@ struct catalog_mass_failure_guard *catalog_mass_failure_guard_open(struct alloc 
 void catalog_mass_failure_guard_close(struct catalog_mass_failure_guard *g);
 /* call periodically */
 void catalog_mass_failure_guard_tick(struct catalog_mass_failure_guard *g, int64_t now_ms);
-/* True if one member's timed-out probe is enough to mark this instance critical, without
- * confirmation by a second member. Each service has a limit on such failures, and a true result
- * counts against it. */
+/* True if this instance may be marked critical because one member's probe timed out, without a
+ * second member's confirmation. Only a limited number of a service's instances may fail that way
+ * (guard.c), and a true result uses up one of them. */
 bool catalog_admit_unconfirmed_probe_failure(struct catalog_mass_failure_guard *g,
                                              const struct catalog_instance *i, int64_t now_ms,
                                              int64_t wall_ms);
@@ -570,8 +571,8 @@ int64_t catalog_service_list_revision(const struct catalog *c, struct span ns);
  * revision. */
 int64_t catalog_node_list_revision(const struct catalog *c, struct span ns);
 /* Returns the blocking-query index of a response that includes provisional (uncommitted) writes, or
- * 0 if it includes none. A committed revision R has the index R << 8, which leaves gaps, and the
- * result lies in such a gap. An empty service means the whole namespace. */
+ * 0 if it includes none. A committed revision R has the index R << 8, and the result uses the
+ * numbers between two such indexes. An empty service means the whole namespace. */
 uint64_t catalog_uncommitted_blocking_query_index(const struct catalog *c, struct span ns,
                                                   struct span service);
 /* Returns the blocking-query index of a response with this revision. The index rises whenever the
@@ -773,8 +774,8 @@ enum {
 enum err catalog_build_expire_instance_txn(const struct catalog_write_context *x,
                                            const struct catalog_instance *i,
                                            struct txn *out) MUST_CHECK;
-/* Builds a transaction that deletes a batch of old tombstones. A tombstone whose revision
- * determines a blocking query's index is kept, so that the index never decreases. */
+/* Builds a transaction that deletes a batch of old tombstones. A tombstone is kept while some query
+ * reports its revision as the blocking index, because that index must never decrease. */
 void catalog_build_purge_tombstones_txn(const struct catalog_write_context *x, struct txn *out);
 /* Adds a write to the transaction for each namespace whose stored service list hash is outdated. */
 void catalog_add_service_list_hashes_to_txn(struct catalog *c, struct txn *out);

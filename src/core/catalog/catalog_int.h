@@ -21,8 +21,8 @@ enum catalog_key_kind catalog_classify_key(struct span key, struct catalog_key_p
 /* The JSON prefix of a value that was accepted without a quorum and committed later. The field
  * holds the milliseconds from the client's request to the commit. */
 #define CATALOG_LATE "{\"late_ms\":"
-/* Used instead of CATALOG_LATE if the write only edited checks, because such a write does not count
- * as a newer registration. */
+/* Used instead of CATALOG_LATE for a write that only edited checks. The separate field keeps such a
+ * write from counting as a newer registration when conflicts are resolved. */
 #define CATALOG_CHECK_LATE "{\"check_late_ms\":"
 #define CATALOG_AGE_MS_MAX (INT64_C(1) << 48)
 /* Returns the commit delay in a stored value's first field, "late_ms" or "check_late_ms", or 0 if
@@ -78,8 +78,8 @@ struct catalog_ns {
     struct tree services, agents;
     struct tree spellings; /* the hosts that have a node name, sorted by that name in lower case */
     int64_t newest;        /* highest revision of any instance key; at least `floor` */
-    /* Revision reported for services that do not exist: that of the newest tombstone or hidden
-     * instance. */
+    /* The revision that queries for a nonexistent service report. It is the revision at which an
+     * instance was last deregistered or hidden. */
     int64_t missing;
     int64_t floor;   /* lowest revision that queries report; see CATALOG_FLOOR_SUFFIX */
     int64_t list;    /* revision of the key that holds the service list hash */
@@ -277,8 +277,9 @@ int catalog_compare_by_agent(const struct catalog_instance *a, const struct cata
 int catalog_compare_by_id(const struct catalog_instance *a, const struct catalog_instance *b);
 int catalog_compare_by_id_and_agent(const struct catalog_instance *a,
                                     const struct catalog_instance *b);
-/* True if an adjacent instance in the service's list has the same tags as this visible instance.
- * Adding or removing this instance then does not change the hash of the service list. */
+/* True if the visible instance `i` has the same tags as a neighbor in its service's list. This is a
+ * cheap way to see that adding or removing `i` leaves the service's set of tags unchanged, and so
+ * also the hash of the service list. */
 bool catalog_adjacent_instance_shares_tags(const struct catalog_instance *i);
 typedef int catalog_order(const struct catalog_instance *a, const struct catalog_instance *b);
 void catalog_list_add(struct catalog_list *l, struct alloc *alloc, struct catalog_instance *i,

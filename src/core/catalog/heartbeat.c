@@ -123,8 +123,9 @@ static void probe_soon(struct catalog *c, struct catalog_check_timer *t)
     schedule(c, t, c->now_ms + jitter_ms(t, t->ttl_ms < SPREAD_MS ? t->ttl_ms : SPREAD_MS));
 }
 
-/* Updates a check's probe timer. This runs for all checks of an instance whenever any of them is
- * written, so it cancels a pending retry only if this check's own result has changed. */
+/* Updates a check's probe timer. It is called for every check of an instance when any one of them
+ * is written. So a scheduled retry is cancelled only if this check's own stored result has
+ * changed. */
 static void set_probe_timer(struct catalog *c, struct catalog_check_timer *t,
                             const struct catalog_check *check)
 {
@@ -197,8 +198,8 @@ static void note_output(struct catalog *c, struct catalog_check_timer *t,
     t->since = since;
 }
 
-/* Decides whether a check's output is written to the store. It is never written for a hidden
- * instance, because the write would postpone the instance's deregistration. */
+/* The output of a hidden instance's check is never stored. A hidden instance is deregistered some
+ * time after its last write, and storing the output would postpone that. */
 bool catalog_should_store_check_output(const struct catalog *c, const struct catalog_instance *i,
                                        size_t at, struct span output)
 {
@@ -256,7 +257,8 @@ void catalog_set_check_timers(struct catalog *c, struct catalog_instance *i,
         note_output(c, t, check, is_new);
         t->next = first;
         first = t;
-        /* Forget a probe in flight if the check may have been redefined since the probe began. */
+        /* Disregard a running probe if the check has moved or the record was rewritten, because the
+         * check may have been redefined. */
         t->busy = t->busy && t->at == k && !heard;
         t->at = (uint8_t)k;
         t->ttl_ms = every < UINT32_MAX ? (uint32_t)every : UINT32_MAX;

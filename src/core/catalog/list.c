@@ -136,7 +136,8 @@ void catalog_list_add(struct catalog_list *l, struct alloc *alloc, struct catalo
                       catalog_order *order)
 {
     uint32_t at = lower_bound(l, i, order);
-    /* A list of fewer than four items gets no free slot at its front. */
+    /* To make room, shift the shorter side of the list. Lists of fewer than four items always shift
+     * the back, because they have no free slots at the front. */
     bool shift_front = l->n >= 4 && at < l->n / 2;
     if (shift_front ? !l->front : l->front + l->n == l->cap)
         reallocate(l, alloc);

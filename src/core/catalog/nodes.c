@@ -67,7 +67,8 @@ enum err catalog_build_register_external_txn(const struct catalog_write_context 
     for (size_t k = 0; k < n; k++)
         put_check(x, &now, &checks[k]);
     enum err e = catalog_build_overwrite_instance_txn(x, id, &now, out);
-    /* An instance that changes its service name stays in maintenance. */
+    /* If the instance is in maintenance and changes its service name, carry the maintenance over to
+     * the new name. */
     struct span reason;
     if (e == ERR_OK && i && !span_equal(old.name, now.name) &&
         catalog_instance_is_in_maintenance(i, x->arena, &reason))

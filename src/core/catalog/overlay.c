@@ -16,9 +16,9 @@ struct mark {
     uint8_t removals;
 };
 
-/* A lower limit for the blocking-query index of a service or namespace. Uncommitted values raise
- * that index. Without this limit, it would fall again if the last of them were dropped and no
- * commit changed the response. */
+/* The lowest blocking-query index that a service or namespace may still report. Uncommitted values
+ * raise the index. If they are later dropped instead of committed, this keeps the index from going
+ * back. */
 struct index_floor {
     uint64_t index;
     int64_t revision; /* the namespace's newest revision when the limit was set */
@@ -92,9 +92,9 @@ static uint64_t mark_key(struct span ns, struct span service)
  * includes uncommitted values.
  *
  * A committed revision R normally has index(R) = R << INDEX_SHIFT. If R was committed after the
- * last uncommitted write, the result lies between index(R - 1) and index(R). It must exceed index(R
- * - 1), which a client may have received from another member for an older response. It stays below
- * index(R), so that the index rises again when the last uncommitted value is removed. */
+ * last uncommitted write, the result lies between index(R - 1) and index(R). It must be above the
+ * first, which a client may have received from another member for an older response. It stays below
+ * the second, so that the index rises again when the last uncommitted value is removed. */
 static uint64_t mark_index(const struct mark *m, int64_t revision)
 {
     if (revision <= m->revision)
@@ -144,9 +144,9 @@ static void mark(struct catalog *c, struct span key, int more)
     if (more >= 0 && c->overlay.index < lowest)
         c->overlay.index = lowest;
     c->overlay.index++;
-    /* Update the blocking-query index of the namespace (i = 0), then that of the service. Remember
-     * the namespace's index in `highest`: all services report that index while a host's own checks
-     * or maintenance are uncommitted, and must not fall below it afterwards. */
+    /* Update the blocking-query index of the namespace (i = 0), then that of the service. `highest`
+     * keeps the namespace's index. While a host's own checks or maintenance are uncommitted, every
+     * service reports that index, and so must not report a lower one later. */
     uint64_t highest = 0;
     for (int i = 0; i < 2; i++) {
         struct mark *m = map_get(&c->overlay.marks, keys[i]);
@@ -252,8 +252,9 @@ void catalog_build_query_index_resync_txn(struct catalog *c, struct txn *out)
         if (map_get(&c->overlay.marks, mark_key(ns, ALL_SERVICES)))
             continue;
         const struct catalog_ns *in = catalog_find_or_add_namespace(c, ns);
-        /* Write the service list hash again with the same value, to raise the list's blocking-query
-         * index on all members. If the hash is outdated, the leader corrects it later. */
+        /* The list of services reports the revision of the key that holds its hash. Write that key
+         * again, with the same value, to raise the list's blocking-query index on all members. If
+         * the value is outdated, the leader corrects it later. */
         if (span_equal(service, ALL_SERVICES) && floor_is_ahead(f, in->list))
             catalog_add_service_list_hash_to_txn(in, in->told, out);
         if (floor_is_ahead(f, lowest_revision(in, service)))

@@ -102,8 +102,8 @@ static bool stored_equals(const struct kv_version *was, struct span now)
     return was && catalog_values_equal_except_commit_delay(kv_value(was), now);
 }
 
-/* Writes the keys that changed. The transaction compares the revisions of both the record and the
- * health key, because each new value depends on both. */
+/* Adds puts of the instance's record and health key to the transaction, if they have changed. Both
+ * keys are compared even if only one is written, because each new value was computed from both. */
 static enum err save(const struct catalog_write_context *x, const struct draft *d, struct txn *p)
 {
     struct span record = encode_draft(x, d, RECORD), health = encode_draft(x, d, HEALTH);
@@ -282,8 +282,8 @@ static enum err merge(const struct catalog_write_context *x, struct span id,
 }
 
 /* True if the service name and the ID are both set (an instance) or both empty (a host's own
- * record). Even a stored record needs this check when it is registered again, because etcd's API
- * can store anything. */
+ * record). Stored records are not trusted to satisfy this, because a client can write any value
+ * through etcd's API. */
 static bool is_valid_name_and_id(struct span service, struct span id)
 {
     return !service.len == !id.len;
@@ -613,8 +613,9 @@ enum err catalog_build_probe_result_txn(const struct catalog_write_context *x,
     int64_t alive = d.h.alive ? d.h.alive : catalog_instance_mod_revision(i);
     if (d.h.hidden && was_out && !fails &&
         catalog_newer_instance_has_same_address(x->catalog, i, alive)) {
-        /* The probe succeeded only because a newer instance now has this address, so deregister the
-         * old instance. */
+        /* The instance is hidden, and a newer instance has registered the same address. The probe
+         * must have reached the newer one, so deregister the old instance instead of reviving
+         * it. */
         write_tombstone(out, &d);
         return ERR_OK;
     }

@@ -220,11 +220,11 @@ enum err provisional_add_write(struct provisional *p, const struct catalog_write
     struct provisional_body b = { *w, catalog_key_parts_for_write(p->catalog, w, &p->scratch),
                                   o->author };
     const struct catalog_instance *i = catalog_find_instance_by_key(p->catalog, &b.place);
-    if (w->op == CATALOG_CHECK_UPDATE) /* longer output would only fill the journal */
+    if (w->op == CATALOG_CHECK_UPDATE) /* truncate it, to save space in the journal */
         b.write.text = utf8_truncate(w->text, CATALOG_OUTPUT_MAX);
-    /* For a registration, the field `on` means that committing it later may change the instance's
-     * maintenance mode. Set it if the instance is in maintenance now, or if the registration itself
-     * turns maintenance on. */
+    /* A registration reuses the field `on` to say that merging it later may change the instance's
+     * maintenance mode. That is possible if the instance is in maintenance now, or if the
+     * registration itself turns maintenance on. */
     if (w->op == CATALOG_REGISTER)
         b.write.on |= (i && i->own == CATALOG_MAINTENANCE) || (w->anew && w->text.len);
     return add(p, (struct provisional_entry){ .accepted_ms = o->accepted_ms, .stamp = o->stamp },

@@ -50,7 +50,8 @@ struct provisional_origin {
     struct span author;
     /* When this member accepted the write, on the monotonic clock of provisional_now. */
     int64_t accepted_ms;
-    /* Wall clock time of the Raft command that proposed this write; 0 if it was not proposed. */
+    /* If this write was also proposed to Raft, the wall clock time in that command, by which its
+     * commit is recognized. Otherwise 0. */
     int64_t stamp;
 };
 /* Adds a client write. Returns ERR_JOURNAL_FULL if a limit is reached. */
@@ -69,8 +70,8 @@ void provisional_on_probe_result(struct provisional *p, const struct catalog_ins
 /* ---- tracking the committed state ---- */
 
 /* Updates the pending writes after a commit; call it after catalog_apply_kv_changes. just_committed
- * is false during log replay. For each committed write that this member accepted, appends the time
- * since then to `ages`, which is sent to the other members. */
+ * is false during log replay. For each committed write that this member accepted, appends to `ages`
+ * how long ago it was accepted. The caller sends that to the other members. */
 void provisional_on_kv_changes(struct provisional *p, const struct kv_change *changes, size_t n,
                                bool just_committed, struct buf *ages);
 void provisional_on_catalog_rebuild(struct provisional *p); /* call after catalog_begin_rebuild */

@@ -286,11 +286,10 @@ static void match_own_proposal(struct provisional *p, struct provisional_instanc
     p->stats.merges++;
 }
 
-/* Keeps a client's pending check updates from conflicting with the same client's earlier write.
- * That write was accepted provisionally, but its original Raft proposal may still have committed,
- * as version `v`. If this commit also wrote the instance's health key, it would look like a
- * conflicting write. So `seen` is set to v's revision in every pending check update, starting with
- * that write. */
+/* Keeps a client's pending check updates from conflicting with that client's own earlier write.
+ * That write is pending too, but its original Raft proposal has now committed after all, as version
+ * `v`. If the commit wrote the instance's health key, the later updates would seem to conflict with
+ * it. So they are marked as having seen `v`. */
 static void rebase_check_updates(struct provisional *p, struct provisional_instance_writes *g,
                                  const struct kv_version *v, const struct catalog_key_parts *at)
 {

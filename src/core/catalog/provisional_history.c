@@ -103,10 +103,9 @@ struct catalog_key_parts provisional_find_committed_instance_key(struct provisio
     return at;
 }
 
-/* True if a tombstone in the record's history counts as a deregistration that cancels the pending
- * write `e`. A service instance's tombstone always counts. A host's tombstone may not, because the
- * host's record also gets one when its last check or its maintenance is removed. Such a tombstone
- * must not cancel unrelated writes. */
+/* True if a tombstone in the record's history is a real deregistration, which cancels the pending
+ * write `e`. For a service instance it always is. A host's record, however, also gets a tombstone
+ * when its last check or its maintenance is removed, and that must not cancel unrelated writes. */
 static bool is_deregistration(const struct provisional_entry *e, const struct catalog_key_parts *at,
                               const struct catalog_record *before)
 {
@@ -127,17 +126,17 @@ struct provisional_history provisional_read_instance_history(struct provisional 
                               &(struct catalog_health){ .hidden = false });
     h.health_changed = health && health->mod_revision != e->seen;
     for (int n = 0; n < HISTORY_MAX && v && v->mod_revision > e->seen; n++, v = before) {
-        /* Step back to the previous version. The instance may have moved to another service name,
-         * and `own` is then its record under the old name. A move writes the old and the new record
-         * in one revision, so if `v` has the revision of `own`, continue with the version before
-         * `own`. If the old name was instead deregistered before `v` was created, continue with
-         * `own`, which is its tombstone. */
+        /* Step back to the previous version, following the instance across a change of service
+         * name. `own` is its record under the old name. If `own` was written in the same revision
+         * as `v`, that write was the rename, so skip to the version before `own`. If `v` has no
+         * predecessor and `own` is older, continue with `own`, which is the old name's
+         * tombstone. */
         before = previous_version(p, own && own->mod_revision == v->mod_revision ? own : v);
         if (!before && own && own->mod_revision < v->mod_revision)
             before = own;
         /* If `e` is a registration, stop at the first committed version that changed more than
-         * checks. `e` has already won the conflict with that version, so `e` counts as the newer
-         * write regardless of the timestamps. */
+         * checks. Such a version competes with `e` as a whole, and `e` has already beaten it, so it
+         * must not count as newer whatever its timestamp says. */
         if (e->op == CATALOG_REGISTER && !provisional_only_health_checks_changed(p, before, v))
             break;
         if (!provisional_is_stored_version_newer(p, v, e))

@@ -42,10 +42,9 @@ static int64_t last_activity_ms(const struct provisional_instance_writes *g)
     return last;
 }
 
-/* Decides whether to merge a pending registration that could bring back a dead instance. The
- * registration wins if the instance was active recently. Otherwise it waits for a heartbeat, and
- * loses if none comes. A new client write counts as activity and ends the wait, so new writes are
- * never delayed by it. */
+/* Decides whether to merge a pending registration whose instance may have died since. It is merged
+ * if the instance was active recently. Otherwise it waits for a heartbeat, and is dropped if none
+ * comes. A new client write also counts as activity, so the wait never delays one. */
 static enum provisional_fate fate_by_heartbeat(const struct provisional *p,
                                                const struct provisional_instance_writes *g,
                                                const struct provisional_entry *e)
@@ -62,8 +61,9 @@ static enum provisional_fate fate_by_heartbeat(const struct provisional *p,
 }
 
 /* Decides whether the pending write `e` overwrites the committed version of `key`, is dropped, or
- * must wait. The write that was accepted later wins. The committed write's time may be an estimate
- * that another member can still correct; *sure is set if `e` loses regardless of any correction. */
+ * must wait. The write that was accepted later wins. The committed write's time may be only an
+ * estimate, which another member can still correct. *sure is set if `e` loses whatever that
+ * correction is. */
 static enum provisional_fate compete(struct provisional *p,
                                      const struct provisional_instance_writes *g,
                                      const struct provisional_entry *e, struct span key, bool *sure)
@@ -153,10 +153,10 @@ static bool is_within_ttl(struct provisional *p, const struct provisional_instan
     return c && age_ms < c->ttl_ms && age_ms < CATALOG_TOMBSTONE_MS;
 }
 
-/* True if `e` is a pending update of a check's status that must be dropped. It is dropped if a
- * later update reported another status, or if it is too old. It is also dropped if the instance's
- * health key has changed since `e` was accepted and a registration is newer than `e`, because the
- * new registration may have reset the status. is_outdated handles the other conflicts. */
+/* True if `e` is a pending update of a check's status that must be dropped, for one of three
+ * reasons. A later update reported another status. Or `e` is too old. Or the instance was
+ * registered again after `e` and its health key has changed, so that the status may have been
+ * reset. is_outdated handles the other conflicts. */
 static bool is_stale_update(struct provisional *p, const struct provisional_instance_writes *g,
                             const struct provisional_entry *e, const struct provisional_body *b,
                             bool registered)
@@ -408,10 +408,9 @@ static void restore_later_maintenance(struct provisional *p, struct provisional_
     apply(p, g, &step, &b, true);
 }
 
-/* Turns off the instance's maintenance mode for the pending write `e`, although `e` has lost to a
- * newer write. This applies if `e` is a deregistration or a registration with `replace`, because
- * `e` would have ended the maintenance if it had committed in time. A maintenance that was set
- * after `e` is kept. */
+/* Handles a deregistration, or a registration with `replace`, that has lost to a newer write. Had
+ * `e` committed in time, it would have ended the instance's maintenance, so that effect is still
+ * applied. A maintenance that began after `e` is kept. */
 static void end_earlier_maintenance(struct provisional *p, struct provisional_instance_writes *g,
                                     const struct provisional_entry *e, struct provisional_body b)
 {

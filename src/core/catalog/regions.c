@@ -61,8 +61,8 @@ static void write_instance(const struct catalog_instance *i, struct arena *scrat
 {
     struct catalog_record r, host;
     catalog_read_instance_record(i, scratch, &r);
-    /* Copy the node's address into the instance, because older releases do not read published
-     * nodes. */
+    /* If the instance has no address of its own, publish it with its node's address. Regions on
+     * older releases ignore published nodes, and could not look the address up. */
     if (!r.address.len && i->agent->named) {
         catalog_read_agent_record(i->agent, scratch, &host);
         r.address = host.address;
@@ -232,7 +232,8 @@ static void put_node(struct kv *kv, const struct entry *e, int64_t revision, str
         CHECK(kv_put(kv, &(struct kv_put){ .key = e->key, .value = e->record }, &result) == ERR_OK);
 }
 
-/* True if at least one of the node's indexed instances still exists at this revision. */
+/* True if the node still has an instance at this revision. The index may be out of date, so each of
+ * its instances is looked up in the store. */
 static bool node_is_used(const struct catalog_mirror *m, struct span ns, struct span agent,
                          int64_t revision)
 {

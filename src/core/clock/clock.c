@@ -20,9 +20,9 @@ static bool remembers(const struct clock_verdict *v, const struct clock_poll *po
     return v->trusted_at_ms && poll->now_ms - v->trusted_at_ms < CLOCK_MEMORY_MS;
 }
 
-/* True if a majority of voters agrees on a time that differs from our clock. If our clock has
- * jumped, this member votes for the time that it would show without the jump. That breaks the tie
- * in a cluster of two members. */
+/* True if a majority of voters agrees on a time that differs from our clock. If our own clock has
+ * jumped, we count as agreeing with the time that it would show without the jump. That lets a
+ * cluster of two members reach a majority. */
 static bool find_majority(struct clock_verdict *v, const struct clock_poll *poll, size_t needed)
 {
     for (size_t i = 0; i < poll->n_bases; i++) {

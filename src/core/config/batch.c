@@ -7,8 +7,8 @@
  * longer. */
 enum { STEP_CHANGES = 40 };
 enum { FORMAT = 1, DELETES = 0xff, ID_DIGITS = 10, STEP_DIGITS = 6, IDS_PER_ERA = 10000 };
-/* The start of a region's range of batch IDs (config_id_base) wraps around at this number, so that
- * the IDs fit in ID_DIGITS digits. */
+/* After a forced move of the home region, batch IDs start at a new base (config_id_base). The base
+ * is taken modulo this number, so that an ID always fits in ID_DIGITS digits. */
 #define ID_BASE_END INT64_C(9000000000)
 
 /* ---- keys ---- */
@@ -140,7 +140,8 @@ int64_t batch_find_overlapping(const struct change_set *c, const struct kv *kv, 
     struct batch *all = ARENA_ARRAY(arena, struct batch, 2 * BATCHES_KEPT);
     size_t n = c->dry_run ? 0 : batch_list(kv, 0, 2 * BATCHES_KEPT, arena, all);
     for (const struct batch *b = all; b < all + n; b++) {
-        /* The undo of a running batch does not wait for it, but is refused by the planner. */
+        /* Ignore the batch that `c` undoes. If that batch is still running, the planner refuses the
+         * undo, so there is no point in waiting for it. */
         bool runs = b->state == BATCH_RUNNING && b->id != c->undoes;
         bool ended = b->state >= BATCH_DONE && b->head->mod_revision > revision;
         if ((runs || ended) && (span_starts(scope, b->scope) || span_starts(b->scope, scope)))

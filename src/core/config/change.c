@@ -21,7 +21,7 @@ struct change *change_set_add_item(struct change_set *c, struct arena *arena)
         c->items = items;
         c->cap = cap;
     }
-    /* A set that is planned again, as after a conflict, reuses the slots of its last plan. */
+    /* Clear the slot: after a conflict the set is planned again, and old items are still there. */
     c->items[c->n] = (struct change){ 0 };
     return &c->items[c->n++];
 }
@@ -152,8 +152,8 @@ bool change_would_end_active_rollout(const struct change_set *c, struct span key
            (span_starts(key, keys_prefix(KEYS_FLAG)) && flagset_is_flag_switched_off(value, arena));
 }
 
-/* Selects when to write a key although its value does not change. Each mode also rewrites
- * everything that the modes above it do. */
+/* Selects when to write a key although its value does not change. Each mode includes the cases of
+ * the modes listed before it. */
 enum rewrite {
     REWRITE_NEVER,
     REWRITE_FOR_ROLLOUTS, /* write an unchanged value if doing so ends the key's rollout */
@@ -196,7 +196,8 @@ static bool must_rewrite(struct rewriter *r, const struct change_set *c, const s
             flagset_is_flag_switched_off(x->value, arena) && is_scheduled(r, kv, x, arena));
 }
 
-/* The dropped items stay in the array, after the first c->n, for compare_unchanged. */
+/* Drops the changes that have no effect, by moving them behind the first c->n items of the array.
+ * compare_unchanged still needs them there. */
 static void drop_unchanged(struct change_set *c, const struct kv *kv, enum rewrite when,
                            struct arena *arena)
 {
@@ -273,17 +274,18 @@ static struct kv_compare compare_of(const struct change *x)
                                 .number = x->before ? x->before->mod_revision : 0 };
 }
 
-/* Returns the number of dropped items to compare: none if the request as a whole is too large for
- * one transaction. */
+/* Returns how many of the dropped no-op changes get a compare (see compare_unchanged). That is all
+ * of them, or none if the compares would not fit in the transaction. */
 static size_t count_compared_noops(const struct change_set *c)
 {
     size_t dropped = c->unchanged - c->so_before;
     return c->n + dropped + c->more.n_compares <= CHANGES_MAX ? dropped : 0;
 }
 
-/* A key that already has its value is not written, but must still have that value when the others
- * are. A compare needs read permission, which a draft's publisher may lack. Returns the number of
- * compares. */
+/* Builds a compare for each key that is not written because it already has the requested value. The
+ * transaction then fails if someone changes such a key first. Keys that the caller cannot read are
+ * skipped, because a compare needs read permission and a draft's publisher may lack it. Returns the
+ * number of compares. */
 static size_t compare_unchanged(const struct change_set *c, struct kv_compare *out)
 {
     size_t n = 0;

@@ -68,7 +68,8 @@ const char *flagset_validation_error(struct span text, struct arena *arena)
         const struct fval_member *m = &rules->members[i];
         if (rule_compile(&m->value, shared, arena, &rule, why) != ERR_OK)
             return why;
-        /* Any flag may use a shared rule, so the rule must work with the default hash. */
+        /* Validate the rule with the default bucketing hash, because we do not know which flags
+         * will use it. */
         if (rule_validate(&m->value, BUCKET_FLAGD2, arena, why) != ERR_OK)
             return arena_format(arena, "/$evaluators/%.*s%s", SPAN_ARG(m->name), why);
     }

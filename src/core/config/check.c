@@ -99,8 +99,8 @@ static bool check_schema_match(struct validator *c, struct config *config, struc
     return e != ERR_SCHEMA_STEPS && !c->faults->more;
 }
 
-/* Checks for reference cycles, also in every environment that inherits the config, because a cycle
- * may exist only there. */
+/* Checks that the config is not part of a reference cycle. Every environment that inherits the
+ * config is checked too, because its overrides can close a cycle that the parent does not have. */
 static bool check_cycles(struct validator *c, const struct config *config)
 {
     struct span by;
@@ -178,7 +178,7 @@ static void add_limit_error(struct validator *c)
               &(struct config_error){ .message = SPAN(IMPACT_OVER_MESSAGE) });
 }
 
-/* Compiling is charged to the work budget: a request can use more schemas than the cache holds. */
+/* Returns the compiled schema. Each cache miss is charged to the request's work budget. */
 static const struct schema *get_schema(struct validator *c, const struct kv_version *stored)
 {
     struct schemas_stats before, after;
@@ -327,7 +327,7 @@ static void add_guard_error(struct validator *c, const struct guard_walk *w, enu
     add_error(c, e, &f);
 }
 
-/* The advice depends on what is written: a rollout can change only configs and existing flags. */
+/* Returns the error message for a write that needs a rollout, with advice that fits the write. */
 static const char *rollout_advice(const struct validator *c, const struct impact_value *v)
 {
     struct found any;
@@ -412,8 +412,8 @@ static bool violates(struct validator *c, const struct schema *schema, enum impa
 }
 
 /* True if the config `v` already violated the schema before the transaction. If v's environment
- * inherits the config only after the transaction, it has no old value to test. In that case the old
- * value is tested in two other environments: the one that stores the config, and the new parent. */
+ * only starts to inherit the config with this transaction, it had no value before. The config is
+ * then tested as two other environments saw it: the one that stores it, and the new parent. */
 static bool was_invalid(struct validator *c, const struct impact_value *v,
                         const struct schema *schema)
 {
@@ -429,9 +429,9 @@ static bool was_invalid(struct validator *c, const struct impact_value *v,
                    (parent.len && violates(c, schema, IMPACT_BEFORE, source, parent, value)));
 }
 
-/* True if a batch step can skip validating `source` against this schema. The batch's final result
- * was validated in advance, and a value may be invalid between two steps. The step must validate
- * only if, since then, the schema has changed or another user has written the config. */
+/* True if a step of a batch need not validate `source` against this schema. The batch's final
+ * result was validated in advance, and values may be invalid between its steps. That validation
+ * still holds unless the schema has changed since, or another user has written the config. */
 static bool batch_has_checked(const struct validator *c, const struct kv_version *schema,
                               struct span source)
 {
@@ -532,7 +532,7 @@ static const struct rollout_set *other_rollouts(struct validator *c)
                 config_lookup_after_txn(c->kv, c->impact.txn, NULL, x->key, 0, &written, &value);
             ends = ends || (written && (puts || kv_get(c->kv, x->key, 0)));
         }
-        /* A batch is not atomic, so a rollout that it ends still counts as running. */
+        /* Keep a rollout that a batch ends: it still runs during the batch's earlier steps. */
         if (!ends || c->impact.txn->n_success > KV_OPS_MAX)
             others->items[others->n++] = all->items[i];
     }
@@ -547,8 +547,8 @@ static bool find_review_guard(struct guard_walk *w)
     return false;
 }
 
-/* Refuses the write if a guard requires approvals or a rollout for `v`, which would change for the
- * clients of `r`. The error omits the key, as the caller may not be allowed to see the rollout. */
+/* Called for a value `v` that the write changes for the clients of rollout `r`. Refuses it if `v`
+ * needs approvals or a rollout. The error names no key, since the caller may not see `r`. */
 static void on_staged_reader(void *context, const struct rollout *r, struct impact *staged,
                              const struct impact_value *v)
 {
@@ -713,7 +713,7 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
     struct kv_compare ranges[CONFIG_RULE_COMPARES + 1 + PARENT_COMPARES_MAX];
     ranges[0] = config_build_prefix_unchanged_compare(c->kv, KEYS_SCHEMA);
     ranges[1] = config_build_prefix_unchanged_compare(c->kv, KEYS_GUARD);
-    /* Detect concurrent environment changes, unless the "confman/fence" compare already does. */
+    /* Fail if an environment changes meanwhile. A compare of "confman/fence" would cover that. */
     if (c->changes_environments && !fenced)
         ranges[fixed++] = config_build_prefix_unchanged_compare(c->kv, KEYS_ENV);
     if (links || !fenced)
@@ -784,9 +784,9 @@ static void check_environment(struct validator *c, struct span key, bool deletes
     const struct kv_txn *txn = c->resolving.txn;
     const char *why;
     c->changes_environments = true;
-    /* Skip the check for a step of a validated batch, and for a forced deletion. A full rollback
-     * may also delete the record of an environment that has children: a parent needs no record, and
-     * may have had none at the target revision. */
+    /* Skip the check for a step of a batch, which was validated in advance, and for a forced
+     * deletion. A full rollback may also delete the record of an environment that has children,
+     * because a parent needs no record and may have had none at the target revision. */
     if (c->consent->judged || (deletes && (c->consent->forced || c->consent->restores_all)))
         return;
     enum err e = deletes
@@ -995,6 +995,6 @@ void config_validate_request(const struct config_callbacks *world,
                 : e != ERR_OK ? OUTCOME_RULE_VIOLATED
                               : OUTCOME_PLANNED;
     out->err = may != ERR_OK ? may : e;
-    if (out->err == ERR_GUARD_RAW) /* replace the default message, which is about raw writes */
+    if (out->err == ERR_GUARD_RAW) /* the default message would blame a raw write */
         out->detail = "a guarded value cannot depend on a key that has a lease";
 }

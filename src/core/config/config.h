@@ -114,8 +114,8 @@ struct rollout_index;
 struct rollout_view;
 struct config_callbacks {
     struct config_list_tags *list_tags; /* NULL if lists of configs get no ETag */
-    /* Returns a hash of the caller's identity and the current configs and permissions, for caching
-     * lists; 0 if unknown. */
+    /* Returns a hash that changes when the caller's identity, any config or the permissions change,
+     * or 0 if it is unknown. It is the key under which a list's ETag is cached. */
     uint64_t (*list_state)(void *context);
     struct schemas *schemas;
     const struct links *links; /* index of references; NULL is treated as empty */
@@ -145,8 +145,8 @@ struct config_callbacks {
     /* True if the service has an instance with this tag (any instance if the tag is empty). If the
      * callback is NULL, the service is assumed to have one. */
     bool (*registered)(void *context, const struct mesh_name *name, struct span tag);
-    /* True if several regions may write this key of /v1/keys. Its REST version then includes a hash
-     * of its value (api/rest/config/key.c). May be NULL. */
+    /* True if several regions may write this plain key (see /v1/keys). The version that the REST
+     * API reports for it then includes a hash of its value (api/rest/config/key.c). May be NULL. */
     bool (*has_many_writers)(void *context, struct span key);
     /* Returns this region's era: the number of the range from which it assigns config versions. It
      * is 0 unless the home region was moved by force (core/region/era.h). May be NULL. */
@@ -179,13 +179,13 @@ struct config_write_options {
     struct span judged_author;
     bool confirmed; /* the caller confirmed a mass deletion */
     bool forced;    /* the caller allows deleting keys that are still referenced */
-    /* The write is validated as a draft, so it needs no approvals, and only the permission to
-     * propose. */
+    /* True to validate the write as a proposed draft. It then needs no approvals, and the caller
+     * needs only the permission to propose. */
     bool as_draft;
     bool now;     /* the caller bypasses an active rollout, or a guard that requires one */
     bool rollout; /* the write comes from a rollout */
-    /* True for a rollback or the end of a rollout. The feature flags that these write have already
-     * passed validation, so the check for missing variants is skipped. */
+    /* True if the write is a rollback or the final write of a rollout. Its flag definitions were
+     * validated earlier, so they are not checked for missing variants again. */
     bool accepted;
     bool restores_all; /* the write is a full rollback, which also restores environments' parents */
     bool keeps_unchanged; /* a value is written even if the key already has it */
@@ -304,9 +304,9 @@ bool resolve_has_references(struct span value);
  * ERR_PERMISSION_DENIED, and those of reading a secret. */
 enum err resolve(struct resolving *r, struct span key, struct span environment, struct span value,
                  uint8_t type, struct span *out) MUST_CHECK;
-/* Computes the template_hash that resolve() would give if all secrets were readable. Call it after
- * resolve() has failed with needs_secret set. Returns false if the value also has a broken
- * reference that is not to a secret. */
+/* Finishes computing r->template_hash after resolve() stopped at a secret that it could not read
+ * (needs_secret is set). The hash is the same as if all secrets were readable. Returns false if
+ * another reference, not to a secret, is broken too. */
 bool resolve_complete_template_hash(struct resolving *r, struct span key, struct span environment,
                                     struct span value, uint8_t type);
 /* Resets the limits for the next config of a response. Returns the work done since the last call,
@@ -397,10 +397,8 @@ struct change_set {
     size_t so_before;
     struct span log; /* the change log message; empty if none was given */
     bool dry_run;
-    /*
-     * True if the request allows partial success. Changes are atomic anyway, so the response's list
-     * of unapplied changes is always empty.
-     */
+    /* True if the request allows partial success. The server still applies all changes or none; the
+     * only effect is that the response has an (always empty) list of unapplied changes. */
     bool partial;
     /* True if changes that exceed one transaction may be split into several (a batch). */
     bool gathers;
@@ -580,16 +578,15 @@ struct batch {
     enum batch_state state;
     struct span kind; /* "import", "rollback" or "undo" */
     struct span environment, prefix, log;
-    /* A prefix of the store keys that the batch was planned from. It is empty, and so covers every
-     * key, if an earlier release wrote the record. */
+    /* The key prefix that the batch was planned from, used to detect overlapping batches. It is
+     * empty, and so overlaps everything, in a batch that an earlier release stored. */
     struct span scope;
     struct span why; /* the reason, if the batch is stopped */
     int64_t changes, unchanged;
     int64_t removed; /* deletions among the changes; 0 if an earlier release wrote the record */
     int64_t undoes;  /* id of the earlier batch that this batch undoes, or 0 */
-    /* True if the request is known not to have set now=true, which bypasses rollouts. It is false
-     * for a batch stored before cluster version 11, because those batches do not record the
-     * setting. */
+    /* True if the request did not set now=true, which bypasses rollouts. Batches stored before
+     * cluster version 11 do not record that setting, and have false here. */
     bool without_now;
     const struct kv_version *head; /* the batch's main record in the store */
 };
@@ -605,11 +602,11 @@ size_t batch_list(const struct kv *kv, int64_t before, size_t limit, struct aren
                   struct batch *out);
 int64_t batch_next_id(const struct config_callbacks *world, const struct kv *kv,
                       struct arena *arena);
-/* Returns the scope (see struct batch) of an import, an undo or the rollback of a prefix. */
+/* Returns the key prefix that an import, an undo or the rollback of a prefix works on. */
 struct span batch_scope_of_change_set(const struct change_set *c, const struct kv *kv,
                                       struct arena *arena);
-/* Returns the ID of a batch that overlaps the scope of `c`, and that is running or has ended after
- * `revision`. Returns 0 if there is none, and for a dry run. */
+/* Returns the ID of a batch that works on some of the same keys as `c`, and is still running or
+ * ended after `revision`. Returns 0 if there is none, or if `c` is a dry run. */
 int64_t batch_find_overlapping(const struct change_set *c, const struct kv *kv, int64_t revision,
                                struct arena *arena);
 /* Returns the number of changes still to be written. */
@@ -620,8 +617,9 @@ struct span batch_state_name(enum batch_state state);
  * record is still b->head, or is absent if b->head is NULL. */
 void batch_build_txn_to_store_header(const struct batch *b, struct arena *arena,
                                      struct kv_txn *out);
-/* Like batch_build_txn_to_store_header, but also fails if any batch's main record is written first,
- * because that could outdate the result of batch_find_overlapping. */
+/* Like batch_build_txn_to_store_header, but the transaction also fails if another batch starts or
+ * changes its state first. The caller's check with batch_find_overlapping would then be
+ * outdated. */
 void batch_build_txn_to_start(const struct batch *b, const struct kv *kv, struct arena *arena,
                               struct kv_txn *out);
 /* Builds the transaction that stores the leading items as the batch's next step, and returns how
@@ -715,10 +713,8 @@ void config_write_txn_impact_json(struct jsonw *w, const struct config_callbacks
 void change_set_write_impact_json(struct jsonw *w, const struct change_set *c, const struct kv *kv,
                                   struct arena *arena);
 
-/*
- * True if a raw (key-value API) write touches a config, flag or environment. For other keys, this
- * check costs one comparison.
- */
+/* True if a raw (key-value API) write touches a config, flag or environment. The check is cheap for
+ * writes to other keys: it costs one comparison. */
 bool guard_can_apply_to_raw_write(const struct kv *kv, const struct request *r);
 /*
  * True if a raw (key-value API) write touches a config, flag or environment, and some guard has
@@ -850,8 +846,8 @@ void draft_parse_changes(struct change_set *c, const struct draft *d, struct are
 /* True if the key of change i was modified after the draft was proposed. */
 bool draft_base_key_was_modified(const struct draft *d, size_t i, const struct kv *kv,
                                  const struct change *x);
-/* Returns the error for a missing draft. Callers who cannot read draft keys get the same error as
- * for a draft they are not allowed to see, so that its existence is not revealed. */
+/* Returns the error for a draft that does not exist. A caller who cannot read draft keys gets the
+ * same error as for a forbidden draft, and so cannot find out which drafts exist. */
 enum err draft_not_found_error(const struct change_set *c, struct arena *arena) MUST_CHECK;
 /* Checks that the caller can read every key that the draft changes. Errors as for
  * machine_permits. */
@@ -862,7 +858,8 @@ enum err draft_authorize_view(const struct change_set *c, const struct draft *d,
  * that rollout's waves. */
 enum err draft_authorize_key(const struct config_callbacks *world, const struct kv *kv,
                              enum draft_verb verb, struct span key, struct arena *arena) MUST_CHECK;
-/* Whether the caller can approve the waves of the rollout that guards require for this key. */
+/* Says whether the caller can approve the waves of a rollout of this key. The result is
+ * WAVES_UNGUARDED if no guard requires a rollout for the key. */
 enum wave_approval { WAVES_UNGUARDED, WAVES_ALLOWED, WAVES_REFUSED };
 enum wave_approval rollout_get_approval_permission(const struct config_callbacks *world,
                                                    const struct kv *kv, struct span key,

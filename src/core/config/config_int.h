@@ -13,9 +13,9 @@ size_t environment_ancestry_after_txn(const struct kv *kv, const struct kv_txn *
                                       struct span name, int64_t revision, struct arena *arena,
                                       struct span *out);
 
-/* True if the environment with this record key is certain to have no children after the
- * transaction: it has none now, and the transaction writes no other environment. Returns false
- * without checking if the transaction is NULL or a large batch. */
+/* True if the environment whose record is `key` certainly has no child environments after the
+ * transaction: it has none now, and the transaction writes no other environment's record. Returns
+ * false without checking if `txn` is NULL or is a large batch. */
 bool environment_is_childless_after_txn(const struct links *links, const struct kv_txn *txn,
                                         struct span key, struct arena *arena);
 /* Checks an environment record that the transaction writes against the limits on inheritance and on
@@ -176,10 +176,10 @@ bool link_parse_store_key(struct span key, enum link_kind *kind, struct span *en
 bool link_flag_may_refer(struct span value);
 /* Builds an index that covers only guards, not references. The caller must close it. */
 struct links *links_open_for_guards(const struct kv *kv, struct alloc *alloc);
-/* The next three functions are exact if `l`, the index of references and guards, is given. If `l`
- * is NULL, they conservatively return true. */
+/* True if some guard has "refuse_raw". This function and the next two need the index `l` to answer
+ * exactly. If `l` is NULL, they return true, which is the safe answer. */
 bool links_guard_may_refuse_raw(const struct links *l);
-/* True if some reference names an environment. */
+/* True if some reference explicitly names the environment of the config that it points to. */
 bool links_may_cross_environments(const struct links *l);
 bool links_may_have_children(const struct links *l, struct span environment, struct arena *arena);
 /* Visits each environment that a guard lists by name, if that guard restricts changes. Stops when
@@ -188,10 +188,10 @@ void links_for_each_guarded_environment(const struct links *l,
                                         bool (*visit)(void *context, struct span name),
                                         void *context);
 
-/* Calls the callback for each key that refers to `name`, until the callback returns false. `place`
- * narrows the search. By default it is the environment that holds the referring keys. If `exactly`
- * is set, it is the environment that is written in the references. If `name` is a secret, `place`
- * is the secret's namespace. */
+/* Calls the callback for each key that refers to `name`, until the callback returns false. Normally
+ * only keys in the environment `place` are visited. If `exactly` is set, the visited keys are
+ * instead those whose reference explicitly names the environment `place`. For a secret, `place` is
+ * its namespace. */
 size_t links_for_each_referrer(const struct links *l, enum link_kind kind, bool exactly,
                                struct span place, struct span name, struct arena *arena,
                                bool (*tell)(void *context, struct span key), void *context);
@@ -255,14 +255,14 @@ void dangling_build_error(const struct config_callbacks *world, enum link_kind k
 
 struct change *change_set_add_item(struct change_set *c, struct arena *arena);
 void change_set_sort_by_key(struct change_set *c,
-                            struct arena *arena); /* Sorts the items by key. */
+                            struct arena *arena);
 /* True if this write ends the key's active rollout, because it switches a flag off or has now=true.
  * Such a write matters even if it equals the stored value, since some clients have the rollout's
  * value. */
 bool change_would_end_active_rollout(const struct change_set *c, struct span key, struct span value,
                                      struct arena *arena);
-/* Returns the keys of the flags that scheduled drafts will delete or leave switched on. Defined in
- * draft.c. */
+/* Returns the keys of the flags that scheduled drafts will delete or will write in the enabled
+ * state. Such a draft could undo an emergency switch-off. Defined in draft.c. */
 struct change_set *draft_find_scheduled_flags(const struct kv *kv, struct arena *arena);
 /* Like change_set_drop_noops, but keeps the changes that end a rollout. */
 void change_set_drop_noops_for_publish(struct change_set *c, const struct kv *kv,

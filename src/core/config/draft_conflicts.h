@@ -4,9 +4,9 @@
 
 struct draft_conflicts {
     const char **why; /* for each change, the reason for its conflict, or NULL */
-    /* The first and last key of the flag definitions that publishing the draft replaces for some
-     * environment; empty if there are none. Publishing checks this key range, to detect that one of
-     * those flags is switched off concurrently. */
+    /* The key range of the flag definitions that some environment stops using when the draft is
+     * published; empty if there are none. The publishing transaction compares this range, so that
+     * it fails if one of those flags is switched off meanwhile. */
     struct span first_replaced, last_replaced;
 };
 

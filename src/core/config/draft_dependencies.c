@@ -27,9 +27,9 @@ struct dependency {
     struct span source; /* the store key that holds the value; empty if there is none */
     struct found value;
     bool written; /* true if the draft or rollout itself writes this value */
-    /* True if this is an ancestor environment's config that the change exposes to Spring clients:
-     * the change removes a property from the overriding config, so they get that property from this
-     * one. */
+    /* True if only Spring clients have this dependency, and only after the change. It is a config
+     * in an ancestor environment, from which they get a property that the change removes from the
+     * override. */
     bool uncovered;
     struct dependency *next;
 };
@@ -93,10 +93,10 @@ static void on_reference(void *context, const struct reference *r)
     add_target(c, LINK_CONFIG, r->environment, r->key);
     if (!(reader->spring || c->current->uncovered) || r->environment.len)
         return;
-    /* A Spring client may resolve the reference in other environments too, so add those
-     * dependencies. An application's root config, such as "shop/", is resolved in the client's own
-     * environment. If that environment has no parent, any reference may resolve there or in
-     * "default". */
+    /* For a Spring client, the reference can resolve in other environments too, so add those as
+     * dependencies. References in an application's root config, such as "shop/", resolve in the
+     * client's own environment. If that environment has no parent, every reference resolves either
+     * there or in "default". */
     bool alone = reader->environment->levels[c->side] == 1;
     if (alone || impact_is_spring_app_root_key(reader->name))
         add_target(c, LINK_CONFIG, reader->environment->name, r->key);
@@ -222,9 +222,9 @@ static bool is_new(const struct closure *before, const struct dependency *d)
 
 /* ---- approvals ---- */
 
-/* Returns a digest of the dependencies that are new in `after`, or come from another key than in
- * `before`. Those that the change itself writes are left out. They are sorted by name first,
- * because each member may find them in a different order. */
+/* Returns a digest of the dependencies that the change adds, or that it makes come from a different
+ * store key. Values that the change itself writes are left out. The dependencies are sorted by name
+ * first, because members may find them in different orders. */
 static uint64_t digest_of_new(const struct closure *before, const struct closure *after)
 {
     struct arena *arena = after->impact->arena;
@@ -366,8 +366,8 @@ static struct reached find_reached(const struct change_set *c, const struct kv *
     return out;
 }
 
-/* Writes the JSON field "groups", which has one array for each environment with the IDs of its
- * affected guarded values. approval_is_split reads it. */
+/* Writes the JSON field "groups": for each environment, an array with the IDs of the guarded values
+ * that the draft affects there. It is stored with an approval, for approval_is_split. */
 static void write_groups(struct jsonw *w, const struct reached *guarded, struct arena *arena)
 {
     jsonw_put_array(w, "groups");
@@ -510,7 +510,7 @@ void impact_collect_dependency_keys(struct impact *m)
 
 struct staged_search {
     struct impact *write;
-    struct map names; /* names of the configs that the impact analysis `write` has examined */
+    struct map names; /* the names of all configs that the write may affect */
     struct map rules; /* the shared rules that the write changes, by environment and name */
     bool named;       /* result: a value being rolled out may depend on one of `names` or `rules` */
     staged_reader_callback *visit;
@@ -554,10 +554,9 @@ static bool may_depend_on_write(struct staged_search *s, const struct kv_txn *st
         } else if (span_starts(op->put.key, keys_prefix(KEYS_FLAG))) {
             s->named = s->rules.n && link_flag_may_refer(op->put.value);
         } else {
-            /* Check whether the write affects the rolled-out config's own name, as well as the
-             * configs that it refers to. The own name matters for Spring clients: if the new value
-             * drops a property, they get that property from the config of the same name in an
-             * ancestor environment, which the write may change. */
+            /* The new value depends on the configs that it refers to. For Spring clients it also
+             * depends on the ancestors' configs of the same name, which supply any property that it
+             * lacks. Check whether the write affects either. */
             rollout_split_key(op->put.key, &environment, &name);
             s->named = map_get(&s->names, hash_bytes(name, 0)) != NULL;
             config_for_each_reference(op->put.value, op->put.type, arena, on_staged_reference, s);

@@ -153,8 +153,8 @@ enum err draft_authorize_edit(const struct change_set *c, const struct kv *kv,
     e = draft_authorize_review_of_all_keys(&items, SPAN_NONE);
     if (e != ERR_OK)
         return e;
-    /* Editing or deleting a draft discards its reviews, so the user must have permission to approve
-     * it. */
+    /* Editing or deleting a draft discards its reviews. So the user must also be allowed to approve
+     * changes to the guarded values that the draft affects. */
     struct guard_requirements demands = guard_find_demands(&items, kv, GUARD_APPROVALS, arena);
     return draft_authorize_review_of_all_keys(&demands.keys, SPAN_NONE);
 }

@@ -256,9 +256,9 @@ static void check_step_key(void *context, struct span key, bool deleted)
                    before == after;
 }
 
-/* True if the record of a completed batch step was rewritten by replication between regions.
- * Sharing the record with other regions, or copying it to one, gives it a new revision. That
- * revision then no longer identifies the step's writes. */
+/* True if the record of a completed batch step has been written again by replication between
+ * regions. The record then has a new revision, which is no longer the revision at which the step
+ * wrote its keys. */
 static bool step_was_copied(const struct kv *kv, const struct kv_version *done)
 {
     struct step_check s = { kv, done->mod_revision, true };

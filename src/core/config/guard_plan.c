@@ -13,9 +13,9 @@
 /* Cost of merging one rollout plan for one value, charged to the work budget. */
 enum { MERGE_COST = 1024 };
 
-/* How to merge two values of a rollout plan setting. With LARGEST or SMALLEST, that value is the
- * stricter one and wins. With SAME, neither is stricter, so plans of equal rank must agree.
- * OPTIONAL is like SAME, except that a set value wins over an unset one. */
+/* How two guards' values for one rollout setting are merged. LARGEST and SMALLEST say which value
+ * is stricter and wins. SAME means that neither is stricter, so the guards must agree unless one
+ * takes precedence. OPTIONAL is like SAME, but a value that is set wins over one that is not. */
 enum preference { LARGEST, SMALLEST, OPTIONAL, SAME };
 static const struct {
     const char *name;
@@ -31,7 +31,8 @@ static const struct {
                { "reporters", SAME } };
 enum { FIELDS = sizeof(fields) / sizeof(fields[0]) };
 
-/* A guard, and a value that it covers. `value` is NULL if there is no such guard. */
+/* Says where a requirement comes from, for error messages: a guard's name, and a value that the
+ * guard covers. `value` is NULL if the struct is unset. */
 struct origin {
     struct span guard;
     const struct impact_value *value;
@@ -55,12 +56,12 @@ struct plan_list {
 
 /* The guards that cover one value and require a rollout. */
 struct value_guards {
-    /* The guards' rollout plans: first from guards that cover the value indirectly (see
-     * guard_covers), then from guards whose name matches it. Each group has the innermost guard
-     * first. */
+    /* The guards' rollout plans. Those of guards that cover the value only indirectly (see
+     * guard_covers) come first, then those of guards whose name matches it. Within each part, the
+     * guard with the longest prefix is first. */
     struct plan_list *plans;
     struct setting innermost; /* the plan of the innermost guard whose name matches the value */
-    struct origin minimum;    /* a guard with "rollout": true */
+    struct origin minimum;    /* any guard that has "rollout": true instead of a plan */
 };
 
 struct wave_list {
@@ -74,12 +75,12 @@ struct merged_plan {
     struct arena *arena;
     const struct jdoc *defaults;
     struct setting settings[FIELDS], waves;
-    /* The innermost guard's plan for the keys that the rollout writes directly. */
+    /* The plan of the guard with the longest prefix that matches a key which the rollout writes. */
     struct setting written;
     struct wave_list *lists; /* the wave lists prescribed for the values, without duplicates */
-    /* Guards with "rollout": true, kept for error messages and to enforce their minimum
-     * requirements. `minimum` is any such guard. `unplanned` is one that covers a value for which
-     * no guard prescribes a plan. */
+    /* Guards that have "rollout": true instead of a plan, and so only impose minimum requirements.
+     * `minimum` is any one of them. `unplanned` is one whose value gets no plan from another guard
+     * either. Error messages name them. */
     struct origin minimum, unplanned;
     struct jdoc gates; /* the merged "gates" array; its elements are in `items` */
     struct jdoc items[ROLLOUT_GATES_MAX + 1];
@@ -396,10 +397,10 @@ bool guard_is_rollout_wave_small_enough(const struct rollout_wave *w)
            (w->where || w->each.len || w->share <= ROLLOUT_SHARE_SCALE / 2);
 }
 
-/* Handles a rollout of several values in which one value's guard prescribes a plan, while another
- * value's guard has only "rollout": true. Once any plan is prescribed, the user cannot choose the
- * settings, so the second value is treated as if its guard prescribed the default settings. The
- * default bake time is not merged, because apply_minimum enforces a separate minimum for it. */
+/* Handles a rollout in which a guard prescribes a plan for one value, while another value's guard
+ * has only "rollout": true. The prescribed plan leaves the user no choice of settings. So the
+ * second guard is treated as prescribing the default settings, and those are merged in. The bake
+ * time is left out, because apply_minimum enforces its minimum. */
 static const char *merge_unplanned(struct merged_plan *all)
 {
     const char *why = NULL;
@@ -420,9 +421,9 @@ static const char *apply_minimum(const struct merged_plan *all, struct rollout_p
         p->bake_s = GUARD_BAKE_MIN_S;
     if (p->n_waves && rollout_wave_has_no_targeting_limits(p->waves))
         p->n_waves = 0; /* the default waves satisfy both guards */
-    /* Find the first wave that can reach any client, because it does not select clients by label.
-     * This matters if an affected value has no rollout plan prescribed by a guard: that value's
-     * clients may lack the labels that the earlier waves select. */
+    /* If no guard prescribes a plan for some value, its clients may lack the labels that the plan's
+     * waves select. The first wave for those clients is then the first one that does not select by
+     * label, so check the size of that one. */
     while (all->unplanned.value && first < p->n_waves && p->waves[first].where)
         first++;
     if (!p->n_waves || (first < p->n_waves && guard_is_rollout_wave_small_enough(&p->waves[first])))

@@ -1,18 +1,20 @@
-/* Checks raw writes (etcd's API) against the guards that have "refuse_raw". The puts and deletes of
- * all branches count, whatever their values, because the branch is chosen only when the write is
- * applied. */
+/* Checks raw writes (etcd's API) against the guards that have "refuse_raw". Which branch of a
+ * transaction runs is known only when it is applied, so every put and delete in any branch counts
+ * as a change, whatever its value. */
 #include "base/check.h"
 #include "core/config/impact.h"
 #include "core/flagset/flagset.h"
 
-enum { RAW_KEYS_MAX = 10000 /* configs, flags and environment records followed per raw write */ };
+/* The most keys of configs, flags and environments that are analyzed for one raw write. */
+enum { RAW_KEYS_MAX = 10000 };
 
 static const enum keys_name guarded_prefixes[] = { KEYS_CONFIG, KEYS_ENV, KEYS_FLAG, KEYS_FLAGSET };
 enum { GUARDED_PREFIXES = sizeof(guarded_prefixes) / sizeof(guarded_prefixes[0]) };
 
 struct raw_write {
     const struct kv *kv;
-    /* If NULL, no changes are collected; the caller only wants to know `touches`. */
+    /* Holds the collected changes. If it is NULL, nothing is collected, and only `touches` is set:
+     * whether the write touches a key that guards can cover. */
     struct arena *arena;
     struct change_set *changes;
     struct span scanned; /* the prefix being scanned for keys that have a lease */
@@ -209,9 +211,9 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *worl
         return may_override(world, keys_prefix(KEYS_OVERRIDE), keys_prefix_end(KEYS_OVERRIDE))
                    ? GUARD_RAW_OVERRIDDEN
                    : GUARD_RAW_REFUSED;
-    /* Make the write conflict with concurrent writes (fence.c) if it deletes keys or has several
-     * branches, because the analysis above may then have missed affected values. It does not model
-     * lease expiry, and it sees only one branch's value for each key. */
+    /* The analysis above can miss affected values if the write deletes keys or has several
+     * branches: it does not model lease expiry, and sees only one branch's value for each key. To
+     * be safe, make such a write conflict with concurrent writes (fence.c). */
     m.structural |= w.deletes || w.branches;
     if (fence)
         impact_build_raw_write_conflict_compares(&m, w.deleted, w.deleted_end, fence, arena);

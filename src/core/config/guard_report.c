@@ -55,8 +55,8 @@ static void add_guard(struct reached_environment *e, const struct guard_walk *w,
     (*at)->visible = (*at)->visible || visible;
 }
 
-/* True if inheritance changes which key provides the value, for example because an override is
- * deleted or the ancestors change. */
+/* True if the environment now inherits the value from a different key than before, for example
+ * because an override is deleted or the environment gets a new parent. */
 static bool inherits_anew(const struct impact_value *v)
 {
     struct span after = v->source[IMPACT_AFTER];

@@ -438,8 +438,8 @@ static void visit_written(struct impact *m, struct impact_value *v, struct span 
 {
     if (!v)
         return;
-    /* After a deletion, Spring clients may fall back to the config in "default". The effect then
-     * depends on that config, so the write must conflict with concurrent writes. */
+    /* If a config is deleted, Spring clients may get the one in "default" instead. What they then
+     * see depends on that config, so concurrent writes must conflict with this one (fence.c). */
     m->structural |= deletes && v->environment->spring_view_of;
     if (direct) {
         v->direct = true;
@@ -451,9 +451,9 @@ static void visit_written(struct impact *m, struct impact_value *v, struct span 
         return;
     if (m->ignore_values)
         raise_change(m, v, IMPACT_CHANGED, key);
-    /* Guards exempt a write that only switches a flag off, or that leaves this value unchanged.
-     * Whether it does so depends on stored values that another write may change meanwhile, so this
-     * write must conflict with concurrent writes (fence.c). */
+    /* Guards do not apply to a write that only switches a flag off or that leaves the value
+     * unchanged. That judgment relies on stored values, which a concurrent write could change. So
+     * concurrent writes must conflict with this one (fence.c). */
     if (v->change == IMPACT_KILL || (!v->change && (!direct || v->kind == LINK_FLAG)))
         m->structural = true;
 }

@@ -43,9 +43,9 @@ struct impact_environment {
     bool read; /* a config or flag was looked up in this environment */
     const struct shared_rules *rules[2];
     const struct fval *rule_values[2];
-    /* If set, this struct is not a real environment. It is the view that Spring clients have of the
-     * environment that this field points to (impact_spring.c). Always NULL in the results of the
-     * analysis. */
+    /* NULL for a real environment. Otherwise this struct describes how Spring clients see the
+     * environment that the field points to (impact_spring.c). Such views are used only during the
+     * analysis, and never appear in its results. */
     struct impact_environment *spring_view_of;
     /* True once the environment's view for Spring clients was created or found unnecessary. */
     bool spring_checked;
@@ -99,9 +99,9 @@ struct impact {
      * transactions, where it is not known which branch will run.
      */
     bool ignore_values;
-    /* The running rollouts, or NULL. Used with ignore_values: if an environment gains an ancestor,
-     * the keys that a rollout changes in that ancestor count as changed, even if they are not
-     * stored yet. */
+    /* The running rollouts, or NULL. They matter with ignore_values, when an environment gets a new
+     * ancestor: the keys that are being rolled out in that ancestor then count as changed, even if
+     * they are not stored yet. */
     const struct rollout_set *rollouts;
     const struct guard *new_guard; /* a guard that is about to be stored, or NULL */
 
@@ -199,9 +199,9 @@ bool impact_resolve_config_for_spring_client(struct impact *m, enum impact_side 
                                              struct span source,
                                              const struct impact_environment *reader,
                                              struct found *value, struct arena *arena);
-/* Finds the environments that Spring clients fall back to if the write removes a property from `v`.
- * They then get the property from a config that `v` overrides. Stores the environments that can
- * hold such a config in `out`, and returns their number. */
+/* If the write removes a property from `v`, Spring clients get that property from a config that `v`
+ * overrides. Stores in `out` the environments that can hold such a config, and returns their
+ * number. */
 size_t impact_find_spring_fallback_envs(struct impact *m, const struct impact_value *v,
                                         struct arena *arena,
                                         struct span out[ENVIRONMENT_LEVELS_MAX]);
@@ -235,7 +235,8 @@ const struct rollout *impact_find_rollout_with_broken_flag(struct impact *all,
 
 /* ---- schema_access.c ---- */
 
-/* True if the caller wrote the stored schema and cannot read all configs. */
+/* True if the caller wrote the stored schema and cannot read all configs. Such a caller could use
+ * the schema to guess values that it may not read (schema_access.c). */
 bool schema_author_is_caller_with_limited_read(const struct impact *m,
                                                const struct kv_version *schema);
 /* True if the result of validating the value depends on a config that the caller cannot read. */
@@ -288,10 +289,8 @@ struct guard_requirements {
     bool over;     /* a limit was exceeded, so some guards' requirements may be missing */
     bool guarded;  /* true if some guard has the requirement that was queried */
     bool indirect; /* true if the requirement applies to an indirectly affected value */
-    /*
-     * The keys on which an approver needs permission: each guarded value, in the environment that
-     * reads it, and each written key that affects no guarded value.
-     */
+    /* The keys on which an approver needs permission. They are the guarded values, each under its
+     * key in the environment that reads it, plus any written keys that affect no guarded value. */
     struct change_set keys;
 };
 struct guard_requirements guard_find_demands(const struct change_set *c, const struct kv *kv,

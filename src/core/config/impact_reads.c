@@ -84,8 +84,9 @@ static void read_config(struct search *s, const struct impact_value *v, struct a
         read_spring_source(s, config_build_store_key(arena, uncovered[i], v->name), arena);
 }
 
-/* Returns the store keys on which `v` depends, including keys that do not exist but would override
- * it if they were created. Keys that the transaction writes are left out. */
+/* Returns the store keys on which `v` depends. That includes keys that do not exist yet, but would
+ * override `v` or one of its dependencies if they were created. Keys that the transaction writes
+ * are left out. */
 static struct read_set keys_of(struct impact *m, const struct impact_value *v,
                                enum impact_side side, struct arena *arena)
 {
@@ -147,8 +148,8 @@ const struct rollout *impact_find_rollout_of_new_dependency(struct impact *m,
     return NULL;
 }
 
-/* Returns a running rollout that changes a dependency which the write removes from `v`, or NULL if
- * there is none. */
+/* Looks for a key that `v` depends on before the write but not after it, and that is being rolled
+ * out. Returns that key's rollout, or NULL. */
 static const struct rollout *find_dropped_rollout(struct impact *m, const struct impact_value *v,
                                                   struct arena *arena)
 {
@@ -169,9 +170,9 @@ static const struct rollout *find_dropped_rollout(struct impact *m, const struct
     return NULL;
 }
 
-/* True if `write` lists the value `v` as changed, or as a directly written config. The normal guard
- * checks have then covered it. The value is matched by name, because `v` comes from a separate
- * analysis of the same transaction. */
+/* True if the normal guard checks already cover `v`, because the impact analysis `write` lists it
+ * as changed or as a directly written config. `v` comes from a separate analysis of the same
+ * transaction, so it is looked up by name. */
 static bool changes_stored_value(struct impact *write, const struct impact_value *v)
 {
     impact_charge_work_budget(write, write->n);
@@ -183,9 +184,9 @@ static bool changes_stored_value(struct impact *write, const struct impact_value
     return false;
 }
 
-/* Returns true if the write changes or removes an inherited value that a rollout has copied. The
- * rollout is creating the override `key`, and its value `copy` equals what the environment inherits
- * now. The rollout's clients would then keep the old value despite the write. */
+/* A rollout is creating the override `key` with the value `copy`. Returns true if `copy` equals the
+ * value that the environment inherits now, and the write changes or removes that inherited value.
+ * The rollout's clients would then keep the old value despite the write. */
 static bool replaces_copied_value(struct impact *write, struct span key, struct span copy)
 {
     struct span owner, name;

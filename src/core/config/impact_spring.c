@@ -136,8 +136,9 @@ static bool has_reference(const struct jdoc *a)
  * be an object with fields. An empty object or list is one property, like a scalar. */
 static bool hides(const struct jdoc *override, const struct jdoc *a)
 {
-    /* An object replaces `a` only if the object is empty and `a` has no reference. A reference may
-     * resolve to an object with fields, which Spring would keep. */
+    /* An object with fields has other property names than `a`, so it does not replace `a`. An empty
+     * object does, unless `a` contains a reference, which could resolve to an object with
+     * fields. */
     if (jdoc_is(override, JDOC_OBJECT))
         return !override->n && !has_reference(a);
     return override && (override->type != JDOC_ARRAY || !override->n || a->type == JDOC_ARRAY);
@@ -273,9 +274,8 @@ static void check_override(struct impact *m, const struct impact_environment *e,
 static void visit_overrides(struct impact *m, const struct impact_value *hidden)
 {
     if (!hidden->direct && !span_equal(hidden->environment->name, BASE))
-        /* Skip a config that the transaction does not write, unless it is in the environment
-         * "default". Such a config changes through a reference or a new ancestor, and
-         * visit_overridden handles it. */
+        /* Outside "default", only configs that the transaction writes are handled here. The others
+         * change through a reference or a new ancestor, which visit_overridden handles. */
         return;
     for (struct impact_environment *e = m->environments; e && !m->over; e = e->next) {
         if (!has_ancestor(e, IMPACT_AFTER, hidden->environment))
@@ -314,9 +314,9 @@ static void visit_hidden_referrer(struct impact *m, const struct impact_value *v
     const struct impact_dependency *d = v->hidden_dependencies;
     for (; d && !m->over && !exposes_reference(object, override, d->value->name); d = d->next)
         impact_charge_work_budget(m, hidden.stored[IMPACT_AFTER].value.len);
-    /* If `d` is NULL, the override appears to replace every field that refers to a changed value.
-     * Confirm that on the resolved values: a reference may resolve to an object, and Spring merges
-     * an object's fields with the override instead of replacing them. */
+    /* If `d` is NULL, the override seems to replace every field that refers to a changed value.
+     * Check that again with the references resolved. A reference may resolve to an object, whose
+     * fields Spring merges with the override's instead of replacing them. */
     if (!d && (m->ignore_values || !shows_through(m, &hidden, own, v->environment)))
         return;
     hidden.dependencies = d ? d : v->hidden_dependencies;

@@ -277,7 +277,8 @@ enum err change_set_plan_import(struct change_set *c, const struct kv *kv, struc
     if (!m->replace || c->n_faults)
         return ERR_OK;
     struct change_walk all = { .prefixes = { import_get_target_key_prefix(c, arena) }, .n = 1 };
-    /* A key that is created before the commit must be deleted too. */
+    /* The import deletes every key that is not in the file. Make it fail and be planned again if a
+     * key is written under the prefix meanwhile, or that key would survive. */
     c->guards[0] = fence_build_range_unchanged_compare(kv, all.prefixes[0],
                                                        kv_prefix_end(all.prefixes[0], arena));
     c->n_guards = 1;

@@ -17,8 +17,8 @@ struct level {
     struct span chain[2][ENVIRONMENT_LEVELS_MAX]; /* indexed by enum impact_side */
     size_t n_chain[2];
     bool flags_readable, rules_readable;
-    /* True if the write's change of a parent makes this environment an ancestor or descendant of
-     * one whose flags the caller cannot read. */
+    /* True if the write changes a parent so that this environment becomes an ancestor or descendant
+     * of one whose flags the caller cannot read. */
     bool linked;
     struct fval rules;
     const struct shared_rules *index; /* NULL until the rules are parsed */
@@ -34,11 +34,11 @@ struct prerequisite_checker {
     struct level *levels; /* the environments seen so far */
     /* The environments in which prerequisites and shared rules are looked up. */
     struct level *scope;
-    bool all_loaded; /* `levels` has every declared environment */
+    bool all_loaded; /* true once `levels` holds every environment that has a record */
     uint64_t scopes;
     size_t work;
-    /* True if the write's change of a parent creates inheritance to or from an environment whose
-     * flags the caller cannot read. */
+    /* True if the write changes a parent so that an environment whose flags the caller cannot read
+     * gains an ancestor or descendant. */
     bool links_unreadable;
     /* The kind of the unreadable dependency; NULL if the work budget ran out. */
     const char *denied_kind;
@@ -360,7 +360,7 @@ static bool source_is_denied(struct prerequisite_checker *c, const struct level 
         !span_equal(environment, l->name) || !link_flag_may_refer(text))
         return false;
     if (!l->flags_readable && !may_read(c, key, SPAN_NONE))
-        return false; /* a flag that the caller cannot evaluate reveals nothing */
+        return false; /* the caller cannot evaluate this flag, so it cannot leak anything */
     if (exceeds_budget(c, IMPACT_COMPILE_COST * text.len))
         return true;
     return kind == LINK_RULE ? flagset_is_denied(c, text, NULL)

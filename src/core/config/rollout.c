@@ -299,9 +299,10 @@ static const char *check_staged(const struct rollout_plan *p, bool wave_limits)
         (flags_from < p->n_waves && !guard_is_rollout_wave_small_enough(&p->waves[flags_from])))
         return "a guard requires a rollout in stages: begin with a wave of at most 50%, or have a "
                "user with the verb approve start it";
-    /* If the plan lists "reporters", a wave's hash range is sized by counting only those users'
-     * clients. The range could then cover all other clients at once. Wave limits prevent that, but
-     * need an upgraded cluster. Without them, the first wave must select by label. */
+    /* With "reporters", a wave's hash range is sized by counting only those users' clients, so it
+     * could include all the other clients at once. An upgraded cluster prevents that by limiting
+     * the number of clients per wave. An older one cannot, so there the first wave must select by
+     * label. */
     if (!wave_limits && p->reporters && rollout_plan_has_flags_or_configs(p, false) &&
         !(p->n_waves && ((p->waves->where && p->waves->where->n) || p->waves->each.len)))
         return "a guard requires a rollout in stages: until all members are upgraded, a rollout "
@@ -501,8 +502,9 @@ static const char *check_shared_rules(const struct rollout_plan *p, const struct
     return why;
 }
 
-/* Checks that each flag's old and new definitions can be merged into one. It tries the second to
- * last wave, where the merged definition is largest. Returns an error message, or NULL. */
+/* During a rollout, a flag's old and new definitions are served as one merged definition. Checks
+ * that each flag can be merged, using the second to last wave, where the result is largest. Returns
+ * an error message, or NULL. */
 static const char *check_mixes(const struct rollout_start *s, const struct kv *kv,
                                struct arena *arena)
 {
@@ -564,7 +566,7 @@ static const struct kv_version *staged_value(const struct rollout *r, struct spa
                                              const struct kv *kv, struct arena *arena)
 {
     const struct kv_version *v = kv_get(kv, staged_key(r->id, false, key, arena), 0);
-    CHECK(v); /* a rollout with a missing staged value never gets here */
+    CHECK(v); /* the caller has checked that all staged values exist */
     return v;
 }
 
@@ -793,8 +795,9 @@ static bool reads_directly(const struct rollout_change *c, const struct rollout_
     return false;
 }
 
-/* True if resolving the config's references reads a key that the rollout changes. Also true once
- * *work, the cost summed over all configs of one environment, exceeds its limit. */
+/* True if the config `v` refers, directly or indirectly, to a key that the rollout changes. *work
+ * adds up the cost over all configs of one environment. Once it exceeds the limit, the answer is
+ * always true, to be safe. */
 static bool refers_to_plan(const struct rollout_plan *p, const struct kv_version *v,
                            struct span environment, const struct kv *kv, struct arena *arena,
                            size_t *work)

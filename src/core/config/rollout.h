@@ -15,7 +15,7 @@ struct rollout_start {
     int64_t draft_edit;      /* required edit number of the draft; 0 for any */
     bool wave_limits;        /* the cluster version allows waves with limits */
     struct rollout rollout;  /* output: the rollout to be started */
-    size_t n_guard_gates;    /* output: how many of the rollout's first gates come from guards */
+    size_t n_guard_gates;    /* output: the plan's first n_guard_gates gates come from guards */
 };
 
 /* Validates the changes as if they were written now, and builds the plan with the waves as
@@ -33,23 +33,23 @@ const char *rollout_build_start_txn(struct rollout_start *s, const struct kv *kv
 const char *rollout_build_step_txn(const struct rollout *r, const struct rollout_state *next,
                                    const struct config_callbacks *callbacks, const struct kv *kv,
                                    struct arena *arena, struct kv_txn *out);
-/* Replaces the operations of `txn` with the deletion of the rollout's staged values. This aborts
- * the rollout, which has no effect without those values. It is the fallback for a store that
- * accepts only deletions. */
+/* Replaces the operations of `txn` with a deletion of the rollout's staged values. That aborts the
+ * rollout, because it has nothing left to serve. It is used when the store is full and accepts only
+ * deletions. */
 void rollout_build_discard_txn(const struct rollout *r, struct arena *arena, struct kv_txn *txn);
 /* Builds a transaction that deletes some of the ended rollouts beyond the newest `keep`. Returns
  * false if there are none. */
 bool rollout_build_prune_txn(const struct kv *kv, size_t keep, struct arena *arena,
                              struct kv_txn *out);
 
-/* True if the guards that require the rollout let the caller bypass it by writing `key` with
- * now=true. The guards apply even if the write does not change the stored value. */
+/* True if the caller may bypass the rollout by writing `key` with now=true. The guards that require
+ * the rollout decide this, even if the write does not change the stored value. */
 bool rollout_may_be_bypassed_by_caller(const struct rollout *r, struct span key,
                                        const struct config_callbacks *world, const struct kv *kv,
                                        struct arena *arena);
 
-/* Check that the caller may view a rollout, or run a command on it. Both return the authorization
- * errors of machine_permits. *detail names the missing permission, or is NULL. */
+/* These two functions check that the caller may view a rollout, or run a command on it. They return
+ * the errors of machine_permits. *detail names the missing permission, or is NULL. */
 enum err rollout_authorize_view(const struct rollout *r, const struct config_callbacks *callbacks,
                                 struct arena *arena) MUST_CHECK;
 enum err rollout_authorize_command(const struct rollout *r, enum rollout_verb verb,

@@ -33,7 +33,8 @@ static void on_lookup(void *context, struct span key)
     s->unreadable = s->unreadable || (exists && !impact_caller_may_read_key(s->write, key));
 }
 
-/* Resolves a config for a client of the rollouts `in`. Returns ERR_NOT_FOUND if it is missing. */
+/* Resolves a config for a client that gets the new values of the rollouts in the bit set `in`.
+ * Returns ERR_NOT_FOUND if the config does not exist. */
 static enum err read_config(struct search *s, const struct impact_value *v, enum impact_side side,
                             uint64_t in, struct found *out)
 {

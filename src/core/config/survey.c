@@ -50,8 +50,8 @@ static bool find_violation(struct surveyor *s, struct found value, struct config
     report->steps = s->steps;
     enum err e = schema_validate(s->schema, tree, report);
     s->over = e == ERR_SCHEMA_STEPS;
-    /* The step budget ran out, but earlier values used part of it. Count this value as unchecked,
-     * not as invalid. */
+    /* Validation ran out of steps, but earlier values had used up part of the budget, so this value
+     * may be fine. Count it as unchecked instead of invalid. */
     if (s->over && s->steps && !report->n) {
         s->out->looked--;
         return false;

@@ -34,7 +34,7 @@ struct search {
      * undefined variant. */
     struct rule_scope *scope;
     struct span environment, missing;
-    /* The flag's variants; this type is reused for lookup by name. */
+    /* The flag's variants. They are not rules, but struct shared_rules offers lookup by name. */
     const struct shared_rules *variants;
 };
 
@@ -80,9 +80,9 @@ static void scope_load(struct variant_checker *c, struct rule_scope *s, struct s
 
 /* ---- the results of a rule ---- */
 
-/* The search functions return true, and set s->missing, if the rule can return a literal that is
- * not a variant name. With `truthy`, false results are ignored, because an enclosing "or" skips
- * them. */
+/* Returns true, and sets s->missing, if the rule can return a literal that is not one of the flag's
+ * variants. The other search functions do the same. Set `truthy` inside an "or", which never
+ * returns a false operand, to ignore false literals. */
 static bool search_rule(struct search *s, const struct fval *rule, bool truthy, int depth);
 
 static bool search_shared(struct search *s, struct span name, bool truthy, int depth)
@@ -193,8 +193,9 @@ static bool find_definition(const struct kv *kv, const struct kv_txn *txn, struc
     return false;
 }
 
-/* True if the write makes the flag name a missing variant. An existing error is tolerated while the
- * rule is unchanged, so that the flag can still be switched off and on. */
+/* True if, after the write, the flag's targeting rule can return a variant that the flag does not
+ * define. If the same rule already had the same error, it is tolerated, so that the flag can still
+ * be switched off and on. */
 static bool becomes_broken(struct variant_checker *c, struct span environment, struct span name,
                            struct span definition, struct arena *arena, struct span *missing)
 {

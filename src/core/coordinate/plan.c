@@ -16,9 +16,10 @@ enum {
     WRITES_PER_OP = 5,
     COMPARES_PER_OP = 4,
     NESTED_OPS_MAX = 32,
-    /* These two constants limit a transaction's compares, so that its nested operations still fit
-     * in KV_OPS_MAX. If it has more than BLIND_SLOTS_MAX keys, guard_slot adds one compare per key
-     * instead of up to three. At most SESSION_GUARDS_MAX sessions get a compare. */
+    /* Limits that keep a transaction's compares and nested operations within KV_OPS_MAX. A key that
+     * is written without being read normally gets up to three compares (guard_slot), but only one
+     * if the transaction has more than BLIND_SLOTS_MAX keys. At most SESSION_GUARDS_MAX sessions
+     * get a compare. */
     BLIND_SLOTS_MAX = 8,
     SESSION_GUARDS_MAX = 16,
     /* Limits the results that repeat keys of an earlier get-tree. Otherwise a small request could
@@ -38,8 +39,8 @@ struct slot {
     bool there, dirty, swept;
     bool removed; /* true if the key was deleted, so that a later write creates it anew */
     bool read;    /* true if an operation depends on the key's value or index */
-    /* Store the metadata without the key's lease, so that the lock delay survives when the key
-     * expires. */
+    /* True to store the key's metadata without the key's lease, so that the lock delay survives
+     * when the key expires. */
     bool outlives;
     bool orphaned; /* see consul_kv_meta_is_orphaned */
 };

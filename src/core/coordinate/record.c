@@ -163,7 +163,8 @@ bool consul_kv_meta_is_orphaned(const struct kv *kv, struct span key, struct are
      * session has ended, the metadata is still needed to start the lock delay. */
     if (about.session.len)
         return kv_get(kv, consul_session_store_key(about.session, arena), 0) != NULL;
-    /* A remaining lock delay needs a lease, or it would be stored for ever. */
+    /* Flags and a lock index are useless without their key. A lock delay is still needed, but
+     * counts as orphaned if it has no lease, because nothing would ever delete it. */
     struct span place = consul_kv_concat_key(COORDINATE_ABOUT, key, SPAN_NONE, arena);
     return about.flags || about.lock_index || !kv_lease(kv_get(kv, place, 0));
 }

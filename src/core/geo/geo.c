@@ -31,8 +31,8 @@ struct trie {
     uint32_t root;
 };
 
-/* Four trie levels in one node. In a leaf link, the bits from SPARE_SHIFT up hold how many of the
- * four levels were not needed to reach the leaf. */
+/* A 16-way node, which stands for four levels of the binary trie. A leaf may lie fewer than four
+ * levels down. Its link then holds the number of unused levels, in the bits from SPARE_SHIFT up. */
 struct stride {
     uint32_t link[1 << STRIDE_BITS];
 };
@@ -289,8 +289,9 @@ static bool network_read(struct span text, struct geo_network *out)
     return true;
 }
 
-/* Assigns the newest rule to `word`, the network, country or continent at the start of a geo map
- * line. Sets *before to the rule that `word` had, or to the new rule if it had none. */
+/* Makes the rule that was added last apply to `word`, the network, country or continent at the
+ * start of a geo map line. Sets *before to the rule that an earlier line gave `word`, or to the new
+ * rule if there was none. */
 static bool assign_subject(struct geo *g, struct span word, struct map *seen, uint32_t *before)
 {
     struct listed l = { .rule = (uint32_t)g->rules.n - 1 };

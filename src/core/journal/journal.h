@@ -48,7 +48,8 @@ struct journal_entry journal_get_entry(const struct journal *j, size_t i);
 const char *journal_kind_name(uint8_t what);   /* for example "user" */
 const char *journal_action_name(uint8_t what); /* for example "added" */
 
-/* Records who requested the next membership change, since its log entry does not name the actor. */
+/* Records who requested the next membership change. The Raft entry that makes the change does not
+ * name a user, so the journal takes the name from here. */
 void journal_set_member_change_author(struct journal *j, int64_t at_ms, struct span who);
 struct span journal_get_member_change_author(const struct journal *j, int64_t *at_ms);
 

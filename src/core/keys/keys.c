@@ -18,8 +18,8 @@ static struct {
     uint8_t bytes[32];
 } ends[KEYS_COUNT];
 
-/* An index into keys_rows, by the first letter after "confman/". Each item is one past the last row
- * whose prefix has that letter. */
+/* Speeds up lookups in keys_rows, which is sorted by prefix. For each letter that can follow
+ * "confman/", it holds the index just past the last row with that letter. */
 static int rows_end[UINT8_MAX + 1];
 enum { INITIAL_AT = sizeof("confman/") - 1 };
 

@@ -109,6 +109,6 @@ bool keys_is_history_retained(struct span key);
 /* True if all keys in [key, end) keep their history. False if the range spans several prefixes. */
 bool keys_range_keeps_history(struct span key, struct span end);
 
-/* Returns where a scan over the keys with history continues: `at` itself if it is in such a prefix,
- * else the next such prefix, or SPAN_NONE if there is none. */
+/* Helps a scan skip the keys whose history is not kept. Returns `at` if it lies in a prefix that
+ * keeps history, else the start of the next such prefix, or SPAN_NONE if there is none. */
 struct span keys_seek_next_prefix_with_history(struct span at);

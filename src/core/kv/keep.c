@@ -117,9 +117,9 @@ static void add_count_limit(struct kv_keeping *k, int64_t revision, int64_t vers
         gone++;
     r->n_cuts -= gone;
     memmove(r->cuts, r->cuts + gone, r->n_cuts * sizeof(*r->cuts));
-    /* Append the limit "keep `versions` versions per key, up to `revision`". The array fills up
-     * only if the limit is raised many times in a row. In that case, extend the last stored limit
-     * to `revision` instead. */
+    /* Record the new limit: up to `revision`, each key keeps `versions` versions. If the array of
+     * limits is full, extend the last one to `revision` instead. That happens only if the limit is
+     * raised many times in a row. */
     if (r->n_cuts == KV_CUTS_MAX)
         r->cuts[KV_CUTS_MAX - 1].revision = revision;
     else

@@ -22,7 +22,9 @@ struct machine_long {
 
     bool began;    /* a store transaction was begun */
     size_t looked; /* number of changes that classify_changes has processed */
-    VEC(struct kv_change) puts, own, leased; /* leased: deletions of keys that had a lease */
+    /* The command's changes by kind: puts, changes to confman's own keys, and deletions of keys
+     * that had a lease. */
+    VEC(struct kv_change) puts, own, leased;
     size_t tidied; /* how many keys in `leased` have been detached from their leases */
     VEC(size_t) runs;
     struct reply reply;

@@ -94,8 +94,8 @@ const struct mount *mount_find_storage_conflict(const struct mount_table *t, con
     return m;
 }
 
-/* The built-in AppRole mount never shares roles, because it stores them under a separate key
- * prefix. */
+/* Two auth methods with the same storage name use the same keys for their roles. The exception is
+ * the built-in AppRole mount, which has a key prefix of its own. */
 bool mount_shares_role_keys_with_other_auth_type(const struct mount *m, const char *type,
                                                  const char *store)
 {
@@ -250,9 +250,9 @@ struct mount_table mount_table_read_stored_mounts(const struct kv *kv, struct ar
 
 /* ---- mounts without a record ---- */
 
-/* Adds a mount that has no mount record to the table, unless it is already there. If it may be a
- * built-in mount, `path` is the built-in path. Otherwise `path` is NULL, and the mount is listed as
- * inactive. */
+/* Adds a mount that has data but no mount record to the table, unless it is already there. If it
+ * could be a built-in mount, pass the built-in path as `path`. Otherwise pass NULL, and it is
+ * listed as inactive. */
 static void add_unrecorded(struct reader *r, const char *type, const char *store, const char *path,
                            const char *uuid)
 {

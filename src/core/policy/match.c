@@ -184,9 +184,9 @@ void policy_find_matching_rules(struct policy_match *m, json_t *policy)
         m->below = m->below || (capabilities && !(capabilities & POLICY_DENY));
         if (how == MATCH_BELOW || m->denied)
             continue;
-        /* If a template variable in a deny rule expanded to a wildcard, deny access without
-         * comparing patterns. The wildcard would otherwise make the deny rule lose to a more
-         * specific rule. */
+        /* If a template variable in a deny rule was unknown or contained a wildcard, deny access
+         * outright. Comparing patterns would be unsafe: the wildcard makes the deny rule less
+         * specific, so it could lose to a rule that grants access. */
         m->denied = kind != EXPANSION_PLAIN;
         int order = m->denied || !m->rules ? 1 : compare(pattern, m->pattern);
         if (order >= 0)
@@ -288,7 +288,8 @@ static bool has_item(const char *items, const char *item)
     return false;
 }
 
-/* True if a single allowed value, such as "a,b", contains all items of the list. */
+/* True if one of the parameter's allowed values is a comma-separated list, such as "a,b", that
+ * contains every item of `list`. */
 static bool is_listed_as_one_value(const struct policy_match *m, const char *name, json_t *list)
 {
     for (const struct policy_rule *r = m->rules; r; r = r->next) {

@@ -102,9 +102,9 @@ static bool is_being_rolled_out(const struct kv *kv, struct span key, struct are
     return false;
 }
 
-/* True if switching the flag off is redundant, because it is already off. There are two exceptions.
- * Several fields can switch a flag off, and a write that sets an additional one is not redundant.
- * Nor is a write that ends a rollout of the flag. */
+/* True if switching the flag off has no effect, because it is already off. The write still has an
+ * effect in two cases: if it sets another of the fields that switch a flag off, or if it ends a
+ * rollout of the flag. */
 static bool was_off(const struct write *w)
 {
     if (!w->old || !flagset_is_flag_switched_off(kv_value(w->old), w->arena))
@@ -228,9 +228,9 @@ static bool only_reads(const struct kv_op *ops, size_t count)
     return true;
 }
 
-/* Every put must qualify for the reserve, and the transaction gets the lowest class of its puts.
- * Switching off flags that are all off already does not count as an emergency, because it could be
- * repeated indefinitely. */
+/* A transaction may use the reserve only if all its puts may, and it gets the lowest class among
+ * them. Switching off flags that are already off gets a lower class than an emergency, because a
+ * client could repeat it until the reserve is used up. */
 struct request_reserve space_reserve_classify_write(const struct kv *kv, const struct request *r,
                                                     struct arena *arena)
 {

@@ -186,8 +186,8 @@ static bool unit_is_running(const struct rollout_client_group *u)
     return u->in && u->speaks && !u->pending && !u->failed;
 }
 
-/* Errors and health are counted for every client that has the new values, regardless of its
- * wave. */
+/* Adds one client's error and health to the counts. This is done for every client that has the new
+ * values, not only those in the current wave. */
 static void count_client(const struct rollout_client *x, struct rollout_counts *k)
 {
     bool unit = x->flags & ROLLOUT_IS_UNIT;
@@ -220,8 +220,8 @@ static void count_left_units(const struct rollout_state *s, const struct rollout
 }
 
 /* Counts the client groups that have disconnected. The count is exact if all processes are tracked
- * (s->roster). Otherwise it is estimated from the drop in the total, where new groups can mask lost
- * ones. */
+ * (s->roster). Otherwise it is estimated from how far the number of groups has dropped, which
+ * undercounts if new groups have connected. */
 static void count_away(const struct rollout_state *s, const struct rollout_census *c,
                        struct rollout_counts *k)
 {

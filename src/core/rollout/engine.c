@@ -203,9 +203,9 @@ static int64_t adopt_wave(struct step_context *x, const struct rollout_region_re
     return report->goal;
 }
 
-/* Makes sure that the next wave includes a client that sends acknowledgements in each other region.
- * A region names such a client group in its report (`canary`). Returns `goal`, the wave's hash
- * bound, raised to cover those groups. */
+/* Adds to the next wave one client group from each other region that can acknowledge the new
+ * values. Each region names such a group in its report (`canary`). Returns the wave's hash bound
+ * `goal`, raised if necessary to include those groups. */
 static int64_t pick_remote_canaries(struct step_context *x, int64_t goal)
 {
     struct rollout_selection *all = &x->s->selection;
@@ -302,10 +302,10 @@ static bool refill_wave(struct step_context *x)
     return fill_wave(x);
 }
 
-/* For a wave in which no client sends acknowledgements, returns true if something else also blocks
- * the rollout: an unresponsive member, another region's report or a gate. A Prometheus query that
- * uses the host lists $in or $out is ignored while no host runs the new values, because it cannot
- * have a result. */
+/* Called for a wave in which no client sends acknowledgements. Returns true if the rollout is also
+ * blocked for another reason: an unresponsive member, another region's report or a gate. While no
+ * host runs the new values, a Prometheus query that uses $in or $out cannot have a result, so it
+ * does not count as blocking. */
 static bool is_blocked_besides_silence(const struct step_context *x)
 {
     if (x->f->census->silent.len ||
@@ -321,9 +321,9 @@ static bool is_blocked_besides_silence(const struct step_context *x)
     return false;
 }
 
-/* If the wave has only clients that poll for configs, extends it to a client group that sends
- * acknowledgements. Returns true if it did. Waiting for the polling clients could be futile: they
- * cannot announce a shutdown, so they stay listed long after they have exited. */
+/* If the wave has only polling clients and none has read the new values, adds a client group that
+ * sends acknowledgements. Returns true if it did. The polling clients may be long gone: they cannot
+ * announce a shutdown, so they stay listed after they have exited. */
 static bool replace_departed_pollers(struct step_context *x)
 {
     if (!x->k->wave_untried || is_blocked_besides_silence(x))

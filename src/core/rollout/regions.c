@@ -108,13 +108,15 @@ struct span rollout_build_region_report(const struct rollout *shared,
         if (f->census->silent.len && k.failed <= r->plan.errors_max)
             return SPAN_NONE;
         /* Client groups that have disappeared since our last report may have crashed because of the
-         * new values. So count them among the groups that received those values. */
+         * new values. Add them to the groups that had those values, so that the gates see them as
+         * disconnected. */
         int64_t fewer = own->tally.units > k.units ? own->tally.units - k.units : 0;
         rollout_store_client_group_counts(s, &k);
         s->units += fewer;
         if (f->tracks)
             rollout_track_new_wave_processes(s, f, arena);
-        /* The roster lacks the clients that disappeared. */
+        /* The groups that disappeared were never tracked, so the list of processes is
+         * incomplete. */
         s->roster.partial = s->roster.partial || fewer;
         k = rollout_count_client_groups(s, f->census);
     }
@@ -179,7 +181,7 @@ struct rollout_gate_result rollout_evaluate_region_reports(const struct rollout 
             &all,
             rollout_make_gate_result(ROLLOUT_BREAKS, "%lld units of all regions report errors",
                                      (long long)failed));
-    /* A gate failed here while another region was still the home and drove the rollout. That
+    /* This region stopped the rollout because a gate failed, before it became the home region. That
      * failure still counts. */
     if (r->stopped)
         rollout_keep_worse_gate_result(

@@ -54,7 +54,7 @@ enum {
     ROLLOUT_LABELS_MAX = 32,
     ROLLOUT_LABEL_MAX = 128, /* bytes in a label's name or value */
     ROLLOUT_WHY_MAX = 400,
-    /* minimum time between updates of a held rollout's reason */
+    /* Minimum time between two updates of the stored reason why a rollout is on hold. */
     ROLLOUT_REASON_INTERVAL_MS = 10000,
     ROLLOUT_SHARE_SCALE = 10000, /* 100%; shares are in hundredths of a percent */
     /* A gate (a check between waves) that has no result for this long puts the rollout on hold. */
@@ -245,13 +245,13 @@ struct rollout_state {
     size_t n_waves; /* waves started so far */
     int64_t bounds[ROLLOUT_ALL_WAVES_MAX];
     struct rollout_selection selection;
-    /* Clients whose hash is below a wave's bound get the new values. This is the bound that the
-     * current wave should reach. It is approached gradually if clients restart to apply the
-     * values. */
+    /* The hash bound that the current wave should reach. Clients whose hash is below a wave's bound
+     * get the new values. If clients restart to apply them, the bound is raised to this goal in
+     * small steps. */
     int64_t goal;
-    /* Nonzero if the current wave grows in stages. It then pauses at `goal` for a full observation
-     * period before it continues to this hash bound. The pause is for an environment whose clients
-     * missed an earlier, smaller wave. */
+    /* If nonzero, the current wave grows in two stages: it pauses at `goal` for a full observation
+     * period, and then continues to this hash bound. The pause gives a small first step to an
+     * environment that had no clients during an earlier, smaller wave. */
     int64_t final_goal;
     /* Numbers of connected client groups with the new values (units) and without them (others) when
      * the current wave last grew. */
@@ -543,8 +543,8 @@ struct rollout_counts {
     /* True if the current wave has clients, but none of them sends acknowledgements. */
     bool wave_silent;
     /* True if wave_silent is set, but probably only because no client has tried the new values yet.
-     * The conditions are that the wave has polling clients, none of them has read the values, and
-     * no client group has failed or disconnected. */
+     * That is assumed if the wave has polling clients, none of them has read the values, and no
+     * client group has failed or disconnected. */
     bool wave_untried;
     const struct rollout_client *a_failed, *a_pending, *a_critical;
 };
@@ -619,8 +619,8 @@ struct rollout_leader_state {
     int64_t bound;  /* the current wave's hash bound when the timers below were last reset */
     int64_t seen_ms, unsettled_ms, baking_ms, pending_ms, away_ms, losing_ms;
     int64_t census_ms, empty_ms, unregistered_ms;
-    /* Client restarts that reset the observation period, summed over all regions at the previous
-     * step (rollout_roster.rebakes). */
+    /* The sum of all regions' rollout_tracked_processes.rebakes at the previous step. When the sum
+     * changes, a client has restarted and the observation period starts over. */
     uint32_t rebakes;
     struct rollout_gate_result gates[ROLLOUT_BUILTIN_GATES + ROLLOUT_GATES_MAX];
     int64_t asked_ms[ROLLOUT_GATES_MAX]; /* when the latest result was requested */

@@ -51,8 +51,8 @@ void rollout_store_client_group_counts(struct rollout_state *s, const struct rol
 
 /* ---- roster.c ---- */
 
-/* Read and write the field "roster" of a JSON object. An ended rollout keeps only the processes
- * that have restarted or disconnected. */
+/* These two functions read and write the JSON field "roster", the list of tracked processes. For an
+ * ended rollout, only the processes that restarted or disconnected are written. */
 struct rollout_tracked_processes rollout_decode_tracked_processes(const struct jdoc *parent,
                                                                   struct arena *arena);
 void rollout_encode_tracked_processes(struct jsonw *w, const struct rollout_tracked_processes *r,
@@ -73,11 +73,11 @@ int64_t rollout_count_tracked_processes(const struct rollout_tracked_processes *
 
 /* ---- selection.c ---- */
 
-/* True if the wave will include the client once the wave's hash bound is above the client's
- * bucket. */
+/* True if the wave selects this client. The client gets the new values only once the wave's hash
+ * bound has also risen above its bucket, which this function does not check. */
 bool rollout_wave_includes_client(const struct rollout_state *s, size_t wave,
                                   struct rollout_client_bucket place);
-/* Read and write the fields "limits" and "picks" of a JSON object. */
+/* These two functions read and write the JSON fields "limits" and "picks". */
 bool rollout_decode_client_selection(const struct jdoc *parent, struct rollout_selection *out);
 void rollout_encode_client_selection(struct jsonw *w, const struct rollout_selection *s);
 

@@ -215,10 +215,10 @@ const char *rollout_apply_command(const struct rollout *r, enum rollout_verb ver
         log_event(next, event);
         if (paused)
             return "it is paused: resume it first";
-        /* The rollout is held at the gate "write" if the write for its next step was refused.
-         * Skipping cannot fix that, but return this error only if an earlier skip is still pending.
-         * The first skip request is checked against the current guards instead, because they may
-         * allow the step by now. */
+        /* A hold at the gate "write" means that the write of the rollout's next step was refused,
+         * which skipping cannot fix. The first skip request is still accepted, because it makes us
+         * check the guards again, and they may allow the step by now. Only a repeated request gets
+         * this error. */
         if (r->state.skip && next->phase == ROLLOUT_HELD && span_is(next->gate, "write"))
             return "its next step is refused, and that cannot be skipped: confman rollout status "
                    "shows the reason";

@@ -158,8 +158,8 @@ int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct ro
     if (!c->limits || w->flags || rollout_wave_has_no_targeting_limits(w) ||
         (!w->count && !w->share) || !count_matching_units(c, s->n_waves))
         return lowest_bound(p, s, c);
-    /* Clients whose hash is below s->bounds already have the new values. If the wave has no entry
-     * in x->limits yet, start it at that bound, so that those clients keep the values. */
+    /* If the wave has no limit yet, start the limit at the wave's current bound. Clients below that
+     * bound already have the new values, and a lower limit would take them away. */
     if (!(x->limited >> s->n_waves & 1))
         x->limits[s->n_waves] = s->bounds[s->n_waves];
     size_t n_picks = x->n_picks;
@@ -296,8 +296,8 @@ struct wave_builder {
     struct span label; /* the client label whose distinct values fill the `zones` array */
     struct rollout_tally zones[ROLLOUT_WAVES_MAX];
     struct rollout_wave waves[ROLLOUT_ALL_WAVES_MAX];
-    /* `n` counts the items in `waves`, and may not exceed `end`. Config waves and flag waves each
-     * get their own `end`. */
+    /* `n` is the number of items in `waves`, and `end` is its current limit. The limit is set once
+     * for the config waves and again for the flag waves. */
     size_t n_zones, n, end;
     bool over;
 };
@@ -430,8 +430,8 @@ static bool hosts_are_inseparable(const struct wave_builder *b,
         }
         spans_hosts = spans_hosts || !span_equal(host_or_instance(x), host_or_instance(unit));
     }
-    /* If all local clients have the same labels, report a problem only when there are no other
-     * regions. Clients in other regions are unknown here and may have different labels. */
+    /* Equal labels on all local clients are a problem only if there is no other region. The clients
+     * of other regions are not known here, and may have different labels. */
     return spans_hosts && (missing || (equal && b->regions.n <= 1));
 }
 
@@ -463,9 +463,9 @@ static const char *add_for_configs(struct wave_builder *x)
     return NULL;
 }
 
-/* Gives flags a small first wave of their own when the plan's first wave applies only to configs.
- * This is done only if a guard requires the rollout. The new wave has the share of the plan's first
- * wave, but at most 1%. It is omitted if the following wave (`next_share`) is no larger. */
+/* In a rollout that a guard requires, flags must start with a small wave too. If the plan's first
+ * wave applies only to configs, this adds one for flags, with the same share but at most 1%.
+ * Nothing is added if the next flag wave (`next_share`) is already that small. */
 static void replace_first_wave(struct wave_builder *x, int64_t next_share)
 {
     if (!x->asked->guarded || !x->asked->n_waves)

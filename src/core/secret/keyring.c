@@ -106,10 +106,10 @@ struct keyring_loss keyring_find_keys_lost_in_conflict(struct span at, struct sp
     return out;
 }
 
-/* Each era (core/region/era.h) has its own range of version numbers. Some Vault clients store a
- * version in 32 bits. To stay below 2^31 for longer, eras from WIDE_ERAS on get only
- * NARROW_VERSIONS numbers each. A transit key that exhausts such a small range continues in a
- * full-size range above 2^31. */
+/* Each home region takes version numbers from the range of its era (core/region/era.h). Some Vault
+ * clients store a version in 32 bits, so the ranges should stay below 2^31. For that reason, eras
+ * from WIDE_ERAS on get only NARROW_VERSIONS numbers each. A transit key that uses up such a small
+ * range continues in a full-size range above 2^31. */
 int64_t keyring_next_version(int64_t last, int64_t era)
 {
     enum { WIDE_ERAS = 10000, NARROW_VERSIONS = 1000 };

@@ -233,8 +233,8 @@ static void add_write(struct timeline *t, const struct kv *kv, const struct kv_w
     add_change(t, c);
 }
 
-/* Keeps each write of one key once, at its original revision. The writes are given newest first.
- * Returns how many are left. */
+/* Removes duplicates from the writes of one key, which are given newest first. If the same write
+ * was stored more than once, only its oldest revision is kept. Returns how many writes are left. */
 static size_t drop_repeated_writes(struct kv_write *w, size_t n)
 {
     size_t kept = 1;
@@ -349,8 +349,8 @@ static void add_secret(struct timeline *t, const struct kv *kv, const struct kv_
     }
 }
 
-/* Names the rollout after its first key that matches the query. Returns false if none matches, or
- * if the caller may not see all of its keys. */
+/* Sets the name and scope of `c` to those of the rollout's first key that matches the query.
+ * Returns false if no key matches, or if the caller may not see all of the rollout's keys. */
 static bool name_rollout(const struct timeline_query *ask, const struct rollout *r,
                          const struct timeline_callbacks *sight, struct timeline_change *c)
 {
@@ -367,8 +367,9 @@ static bool name_rollout(const struct timeline_query *ask, const struct rollout 
     return found;
 }
 
-/* Adds the events from the log in a rollout's state, which survives compaction. The rollout's
- * completion appears as the change of its keys. */
+/* Adds a rollout's events to the timeline. They come from the event log in the rollout's state, so
+ * compaction does not remove them. Completion gets no event, because it already appears as a change
+ * of the rollout's keys. */
 static void add_rollout(struct timeline *t, const struct rollout *r,
                         const struct timeline_callbacks *sight, struct arena *arena)
 {
@@ -473,8 +474,8 @@ void timeline_add_journal_entries(struct timeline *t, const struct journal *j)
 {
     if (t->ask->prefix.len || t->ask->has_scope)
         return;
-    /* Number the entries within each revision. The journal index cannot serve as the rank, because
-     * it changes when old entries are dropped. */
+    /* An entry's rank is its position among the entries with the same revision. Its index in the
+     * journal would not do, because that changes when old entries are dropped. */
     struct timeline_position place = { 0 };
     for (size_t i = 0; i < journal_count(j); i++) {
         struct journal_entry l = journal_get_entry(j, i);

@@ -5,7 +5,9 @@
 
 enum {
     FILTERS = 4,      /* combinations of no_put and no_delete */
-    SEARCH_COST = 20, /* a binary search of sorted changes costs this many watcher index lookups */
+    /* The cost of one binary search in the sorted changes, measured in lookups in the watcher
+     * index. */
+    SEARCH_COST = 20,
 };
 
 bool watch_change_passes_filters(const struct watcher *w, const struct kv_change *c)

@@ -34,7 +34,7 @@ struct watch_hub {
     /* Counts of all, unsynced and waiting watchers; each includes the next. */
     int64_t n, n_behind, n_waiting;
     uint64_t seq;
-    bool keeps; /* an element of `runs` may still hold memory though it has no watchers */
+    bool keeps; /* true if an idle element of `runs` may still have memory to free */
 };
 
 /* Converts a watcher to the entry that contains it as its first member. */
