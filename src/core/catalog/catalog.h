@@ -745,8 +745,8 @@ struct catalog_write {
     struct span text;
 };
 
-/* Returns the instance that the write refers to, or NULL. For CHECK_REMOVE and CHECK_UPDATE, sets
- * *at to the check's index. */
+/* Returns the instance that the write refers to, or NULL. For CATALOG_CHECK_REMOVE and
+ * CATALOG_CHECK_UPDATE, sets *at to the check's index. */
 const struct catalog_instance *catalog_find_instance_for_write(const struct catalog *c,
                                                                const struct catalog_write *w,
                                                                size_t *at, struct arena *arena);

@@ -89,14 +89,13 @@ void provisional_save_health_check_edit_time(struct provisional *p, const struct
         note_arrival(p, event_id(at, at->id, MAINTENANCE_REPLACED), a);
 }
 
-/* Stores in `out` the IDs of the client actions that would cancel the pending write `b` if they
- * happened after it, and returns their number. For example, defining a check again cancels its
- * pending removal.
+/* Lists the client actions that would cancel the pending write `b` if they happened after it. For
+ * example, defining a check again cancels its pending removal. Stores their IDs in `out` and
+ * returns their number.
  *
- * Normally a later definition of a check also cancels a pending write that adds the same check. It
- * does not if `registered` is true, which means that an earlier pending registration of the
- * instance will be merged. That registration may remove the later definition, and the check would
- * then be lost entirely. */
+ * A later definition of a check normally also cancels a pending write that adds the same check. The
+ * exception is when an earlier pending registration of the instance will be merged (`registered`).
+ * That registration may remove the later definition, so the check would be lost entirely. */
 static size_t list_overrides(const struct provisional_body *b, bool registered, uint64_t out[2])
 {
     const struct catalog_write *w = &b->write;

@@ -286,11 +286,11 @@ static bool is_final_removal(const struct provisional_instance_writes *g,
 }
 
 /* Keeps the transaction `t`, which merges the pending write `e`, from overwriting newer committed
- * data. Only the main key of `e` was checked for conflicts, but `t` can write other keys too.
+ * data. Only the main key of `e` has been checked for conflicts, but `t` can write other keys too.
  *
- * If the instance's maintenance key was written after `e`, the operation on it is removed from `t`.
- * Returns false if `e` must be dropped, because the same instance ID was written later under
- * another service name. */
+ * If the instance's maintenance was set after `e`, the operation on that key is removed from `t`.
+ * If the same instance ID was written later under another service name, this returns false, and `e`
+ * must be dropped. */
 static bool keep_later_writes(const struct provisional *p,
                               const struct provisional_instance_writes *g,
                               const struct provisional_entry *e,

@@ -175,7 +175,8 @@ static bool is_scheduled(struct rewriter *r, const struct kv *kv, const struct c
         r->scheduled = draft_find_scheduled_flags(kv, arena);
     for (size_t i = 0; i < r->scheduled->n; i++) {
         const struct change *s = &r->scheduled->items[i];
-        /* A key that ends with a slash stands for all flags of an environment. */
+        /* If the draft's key ends with a slash, it is a prefix that covers all flags of an
+         * environment. */
         bool is_prefix = s->key.data[s->key.len - 1] == '/';
         if ((is_prefix ? span_starts(x->key, s->key) : span_equal(x->key, s->key)) &&
             !(s->before && draft_key_is_newer(x->before, s->before)))
@@ -328,8 +329,8 @@ static void make_txn(struct change_set *c, struct arena *arena)
                               .n_success = n_ops + more->n_success };
 }
 
-/* True if the service registry changes fit in the transaction too, leaving space for the compares
- * that config_validate_txn adds for schemas and guards. */
+/* True if the transaction also has room for the request's service registry changes. Room is kept
+ * for the compares that config_validate_txn adds for schemas and guards. */
 static bool fits_in_txn(const struct change_set *c)
 {
     size_t ops = c->n * (c->log.len ? 2 : 1) + c->n_ops + c->more.n_success;

@@ -128,7 +128,8 @@ struct config_callbacks {
     bool guards_11;
     /* True if a draft's approval can store a digest of the values that the draft depends on. */
     bool approval_digests;
-    /* True if the cluster version is below 9; passed on to the parser of mesh configs. */
+    /* True if the cluster version is below 9. Mesh configs must then not use settings that older
+     * members would ignore (mesh_reader.before_9). */
     bool mesh_before_9;
     /* Authorizes a request for the caller. If NULL, everything is allowed. */
     enum err (*permits)(void *context, struct request *r);
@@ -683,9 +684,9 @@ void config_validate_request(const struct config_callbacks *world,
                              struct request *r, struct arena *arena, struct kv_txn *guards,
                              struct outcome *out);
 
-/* True if `key` is a schema that a guard forbids the caller to change. The caller needs the
- * permission "admin" in every environment where a guard requires approvals or a rollout for the
- * schema's configs. */
+/* True if `key` is a schema that the caller may not change because of a guard. If a guard requires
+ * approvals or a rollout for the schema's configs in some environment, changing the schema needs
+ * the permission "admin" there. */
 bool guard_forbids_schema_change(const struct config_callbacks *world, const struct kv *kv,
                                  struct span key, struct arena *arena, struct config_error *out);
 /*

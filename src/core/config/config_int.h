@@ -264,7 +264,8 @@ bool change_would_end_active_rollout(const struct change_set *c, struct span key
 /* Returns the keys of the flags that scheduled drafts will delete or will write in the enabled
  * state. Such a draft could undo an emergency switch-off. Defined in draft.c. */
 struct change_set *draft_find_scheduled_flags(const struct kv *kv, struct arena *arena);
-/* Like change_set_drop_noops, but keeps the changes that end a rollout. */
+/* Like change_set_drop_noops, but keeps a change with an unchanged value if writing it ends a
+ * rollout. */
 void change_set_drop_noops_for_publish(struct change_set *c, const struct kv *kv,
                                        struct arena *arena);
 /* Builds the transaction, unless the set has errors, is empty or is too large.

@@ -512,7 +512,7 @@ struct staged_search {
     struct impact *write;
     struct map names; /* the names of all configs that the write may affect */
     struct map rules; /* the shared rules that the write changes, by environment and name */
-    bool named;       /* result: a value being rolled out may depend on one of `names` or `rules` */
+    bool named;       /* the result: true if a staged value may depend on `names` or `rules` */
     staged_reader_callback *visit;
     void *context;
 };

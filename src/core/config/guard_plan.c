@@ -141,8 +141,8 @@ static bool is_stricter(size_t field, const struct jdoc *a, const struct jdoc *b
 
 /* ---- waves ---- */
 
-/* True if wave `a` is certainly no larger than wave `b`. In a rollout of flags, a wave of one
- * client counts as 1%. */
+/* True if the wave `a` is certainly no larger than the wave `b`. If `flags` is set, a wave of one
+ * client is treated as 1%, because the users of a flag cannot be counted. */
 static bool is_within(const struct jdoc *a, const struct jdoc *b, bool flags)
 {
     if (!b->n || is_equal(a, b))

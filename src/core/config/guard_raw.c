@@ -124,10 +124,10 @@ bool guard_raw_write_needs_check(const struct links *links, const struct kv *kv,
 /* Combines the writes from all branches of an etcd transaction into one list, sorted by key, with
  * one operation per key.
  *
- * Sets w->over if one list cannot represent the possible outcomes. That happens if an environment's
- * record or shared rules are written twice. It also happens if a transaction with branches changes
- * an environment's parent and another key, because the other write could hide the effect of the new
- * parent. */
+ * Sets w->over if such a list could hide a possible outcome. One case is that an environment's
+ * record or shared rules are written twice. The other is a transaction with branches that changes
+ * an environment's parent and also another key: in the list, the second write could mask the effect
+ * of the new parent, although it may never run. */
 static struct kv_txn flatten(struct raw_write *w)
 {
     const struct change_set *c = w->changes;
@@ -142,8 +142,9 @@ static struct kv_txn flatten(struct raw_write *w)
         else if (span_starts(key, keys_prefix(KEYS_ENV)) ||
                  span_starts(key, keys_prefix(KEYS_FLAGSET)))
             w->over = true;
-        /* If any other key is written twice, prefer a put to a deletion. The deletion would count
-         * as no change if the key does not exist yet, and so would hide the put. */
+        /* For any other key that is written twice, keep the put instead of the deletion. If the key
+         * does not exist yet, its deletion would look like no change, and guards would miss the
+         * put. */
         else if (!c->items[i].deletes)
             (void)change_append_kv_ops(c, &c->items[i], w->arena, &ops[n - 1]);
     }

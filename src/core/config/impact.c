@@ -273,8 +273,8 @@ static bool comes_from(const struct impact_value *v, struct span key)
 struct follower {
     struct impact *m;
     struct impact_value *target;
-    /* True while following references that explicitly name the environment of the referenced
-     * value. */
+    /* True while we follow references that name the target's environment explicitly, as opposed to
+     * those that resolve in the reader's own environment. */
     bool exactly;
 };
 
@@ -592,8 +592,8 @@ struct impact *impact_compute_for_change_set(const struct change_set *c, const s
     return m;
 }
 
-/* True if `key` is an environment's record, and giving that environment its new parent makes `v`
- * come from a different store key. */
+/* True if `key` is the record of an environment that gets a new parent, and that change is why `v`
+ * now comes from a different store key. */
 static bool changes_source(struct span key, const struct impact_value *v)
 {
     struct span records = keys_prefix(KEYS_ENV);

@@ -215,8 +215,8 @@ struct staged_config {
     const struct rollout *rollout;    /* a running rollout whose new values these clients get */
     enum err err[2];                  /* ERR_NOT_FOUND if the config is missing */
     struct found read[2];
-    /* True if the write affects the config and the caller cannot read every key that it is resolved
-     * from. */
+    /* True if the write affects the config, and resolving it reads a key that the caller may not
+     * read. */
     bool hidden;
 };
 typedef void staged_config_callback(void *context, const struct staged_config *x);
@@ -239,7 +239,8 @@ const struct rollout *impact_find_rollout_with_broken_flag(struct impact *all,
  * the schema to guess values that it may not read (schema_access.c). */
 bool schema_author_is_caller_with_limited_read(const struct impact *m,
                                                const struct kv_version *schema);
-/* True if the result of validating the value depends on a config that the caller cannot read. */
+/* True if validating `v` against a schema could reveal something about a config that the caller may
+ * not read, such as one that `v` refers to. */
 bool schema_validation_would_leak_value(struct impact *m, const struct impact_value *v,
                                         struct arena *scratch);
 

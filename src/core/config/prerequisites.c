@@ -482,10 +482,10 @@ size_t prerequisite_build_compares(const struct prerequisite_checker *c, struct 
         struct span prefix = flagset_key(arena, l->name, SPAN_NONE);
         out[n++] = fence_build_range_unchanged_compare(c->kv, prefix, kv_prefix_end(prefix, arena));
     }
-    /* So far out[0] covers all flags and shared rules. The relevant flags now have their own
-     * compares, so narrow out[0] to the shared rules by moving its start past the last flag. The
-     * start must still begin with the flag prefix, so that is_fence_compare recognizes the compare
-     * and exempts it from the read permission check. */
+    /* out[0] still covers all flags and shared rules. The flags that matter now have their own
+     * compares, so shrink out[0] to the shared rules, by starting it after the last flag. Its start
+     * key must keep the flag prefix: is_fence_compare recognizes the compare by that prefix, and
+     * exempts it from the check for read permission. */
     out[0].key = ARENA_JOIN(arena, flags, SPAN("\xff"));
     return n;
 }

@@ -281,7 +281,8 @@ static bool plan_changes(struct rollout_start *s, struct arena *arena, struct ou
     return true;
 }
 
-/* Returns the number of waves for configs, or for flags if the plan has none for configs. */
+/* Returns the number of waves in the first part of the plan. That part is the waves for configs, or
+ * the waves for flags if the plan changes no configs. */
 static size_t count_leading_waves(const struct rollout_plan *p)
 {
     size_t n = 0;
@@ -401,9 +402,9 @@ void rollout_validate_start_request(struct rollout_start *s, const struct kv *kv
 
 /* Returns an error message if a rollout changes the prerequisites of a guarded flag, or NULL.
  *
- * The flag's guard starts to protect a new prerequisite only when the rollout ends. But a plan with
- * one wave serves the new definition earlier. Meanwhile, the guarded flag would depend on a flag
- * that no guard protects. */
+ * A guard protects a flag's prerequisites only once they are stored, at the end of the rollout. A
+ * plan with a single wave serves the new definition before that, so the guarded flag would
+ * meanwhile depend on an unprotected one. */
 static const char *check_prerequisites(const struct rollout_start *s, const struct kv *kv,
                                        struct arena *arena)
 {

@@ -1,7 +1,8 @@
 /* Finds the values that a write changes for the clients of running rollouts.
  *
- * A client can be in any subset of the rollouts. A config is resolved once for each subset of those
- * rollouts whose keys it reads, so unrelated rollouts add no combinations. */
+ * A client may get the new values of some rollouts and not of others, so each config is resolved
+ * once per combination of rollouts. Only rollouts whose keys the config reads are combined, which
+ * keeps the number of combinations small. */
 #include "core/config/impact.h"
 #include "core/flagset/flagset.h"
 
@@ -213,8 +214,9 @@ static bool compiles(struct flag_scope *s, struct span definition)
     return flag_compile(SPAN("flag"), definition, s->rules, s->arena, &flag, why) == ERR_OK;
 }
 
-/* True if the environment uses the flag `key`, and the stored definition compiles there but the
- * rollout's merged definition `mix` does not. */
+/* True if the rollout's merged (old plus new) definition `mix` of the flag `key` does not compile
+ * in this environment, although the stored definition does. False if the environment overrides the
+ * flag. */
 static bool mix_breaks_flag(struct flag_scope *s, struct span key, struct span mix)
 {
     const struct kv_txn *txn = s->side == IMPACT_AFTER ? s->impact->txn : NULL;

@@ -211,8 +211,8 @@ static bool becomes_broken(struct variant_checker *c, struct span environment, s
 
 /* ---- a change of shared rules ---- */
 
-/* False if the shared rules cannot return a variant name, so that the flags need not be searched.
- * Most shared rules are only conditions. */
+/* True if one of the shared rules can return a literal variant name. If none can, the flags that
+ * use them need not be checked. That is the usual case, since most shared rules are conditions. */
 static bool may_name_variants(struct variant_checker *c, struct span flagset, struct arena *arena)
 {
     struct fval rules = field_of(flagset, "$evaluators", arena);

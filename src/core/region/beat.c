@@ -390,8 +390,9 @@ static void count_pending_heads(struct region_sync *y, struct peer_group *g, uin
     arena_close(&arena);
 }
 
-/* Lowers the version vector v to the minimum over all other regions of the group. Returns false if
- * a region has not reported under the current region table. */
+/* Lowers each item of the version vector `v` to what every other region of the group has applied.
+ * Returns false if some region has not reported its progress since the region table last
+ * changed. */
 static bool lower_to_peer_minimum(struct region_sync *y, uint32_t group, struct region_vector *v)
 {
     const struct region_table *t = state_table(*y->state);

@@ -436,9 +436,9 @@ static struct entry replacement_entry(struct region_sync *y, const struct entry 
         (!entry_is_in_vector(&buried, &c->theirs) || map_get(&c->received, key_hash(y, e))))
         return buried;
     struct entry next = { .key = e->key, .space = e->space, .time_ms = y->wall_ms };
-    /* If our entry was replicated under the prefix's previous sharing rule, the source once had it
-     * too, and so must have deleted it. Replace it with a tombstone, so that no conflict is stored.
-     * reshare.c later removes that tombstone. */
+    /* An entry from the prefix's previous sharing rule was once in every region, so the source can
+     * lack it only because the key was deleted. That is not a conflict. Replacing the entry with a
+     * tombstone avoids storing one, and reshare.c removes the tombstone later. */
     if (region_entry_synced_under_old_prefix_rule(*y->state, &here) && c->theirs.n &&
         !region_copy_is_doubtful(*y->state, region_entry_find_prefix_rule(*y->state, &here))) {
         next.there = THERE_DELETED;
@@ -507,9 +507,9 @@ static enum progress step_join(struct region_sync *y, struct comparison *c)
 
 /* ---- stepping ---- */
 
-/* Handles a reply which says that the source region and we have different records from one writer.
- * Proposes to discard our records if they are known to be the wrong ones: the writer id is retired,
- * and the source's chain hash matches the final hash in the region table. */
+/* Called when the source region reports that its records from some writer differ from ours.
+ * Proposes to discard ours if the source's are known to be the right ones. They are if the writer
+ * id is retired and the source's chain hash equals the final hash in the region table. */
 static void abandon_branch(struct region_sync *y, uint32_t group)
 {
     const struct region_state *s = *y->state;
@@ -560,10 +560,10 @@ static void finish(struct region_sync *y, struct comparison *c)
         return;
     }
     y->status.comparisons++;
-    /* Schedule a repair if this anti-entropy run may have left wrong values behind. If we had
-     * discarded writes (`voids`), the source region may have lacked the values that they overwrote.
-     * If we could not verify the source's history, it may have different writes under record
-     * numbers that we had already applied. */
+    /* Schedule a repair if this anti-entropy run may have left wrong values behind. That is
+     * possible in two cases. We had discarded writes (`voids`), and the source may have lacked the
+     * values that they overwrote. Or we could not verify that the source's records are the same as
+     * ours with the same numbers. */
     if (c->voids || c->verification.unverified.n)
         region_sync_schedule_repair(y, SPAN_NONE);
     y->needy_ms[c->group] = 0;

@@ -406,9 +406,9 @@ bool region_entry_grants_any_access(const struct entry *e, struct arena *arena)
     return any;
 }
 
-/* True if the write that won the conflict `c` was a secret that a client has since removed. A
- * missing key does not prove that: the winning write may have been discarded, or may not have been
- * copied here yet. */
+/* True if the conflict `c` is about a secret that a client has since removed. It is not enough that
+ * the key is missing, because the winning write may have been discarded or may not have arrived
+ * here yet. */
 static bool winning_secret_was_removed(const struct region_state *s,
                                        const struct region_conflict *c, int64_t revision)
 {

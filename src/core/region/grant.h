@@ -48,9 +48,9 @@ void grants_for_each_change(const struct entry *before, const struct entry *afte
 bool grants_remove_revoked(struct entry *e, const struct map *revoked, bool deletions,
                            struct arena *arena);
 
-/* Raises the update time of the secret `e` to e->time_ms. The versions that grants_remove_revoked
- * has soft-deleted then count as deleted even on a member whose clock is behind their deletion time
- * (see secret_deleted). */
+/* Raises the update time of the secret `e` to e->time_ms. Call it after grants_remove_revoked has
+ * soft-deleted versions. They then count as deleted even on a member whose clock has not reached
+ * their deletion time (see secret_deleted). */
 void secret_entry_advance_update_time(struct entry *e, struct arena *arena);
 
 /* True if the secret `kept` has the settings and versions of `lost`, each in the same state. */

@@ -194,11 +194,12 @@ static bool valid_before(const struct region_state *s, struct span key, int64_t 
 }
 
 /* Looks for the value that `here` overwrote, first among the entries saved by hidden.c and then in
- * the key's stored history.
+ * the key's history in the store.
  *
- * The history is used only if its newest version is `here`, which is checked by comparing time and
- * author. `here` can be missing from the history, because deleting an already deleted key stores no
- * version. Older deletions in the history have no replication timestamp, and are assumed not to
+ * The history is valid only if its newest version is `here`, so their times and authors are
+ * compared. They can differ because deleting an already deleted key stores no version.
+ *
+ * Older deletions in the history do not say which record wrote them, so they are assumed not to
  * have been discarded. */
 bool anti_entropy_find_overwritten_value(const struct region_state *s, const struct entry *here,
                                          struct entry *out)

@@ -69,12 +69,12 @@ static void rewind_own_if_rolled_back(struct region_state *s, const struct regio
 
 /* Discards the records that the retired writer id `e` wrote after its history forked.
  *
- * The id may be this region's own although we know nothing of the fork. That means that our disk
- * was rolled back again, perhaps to before the fork. We then discard all of our records that not
- * every region has confirmed.
+ * If the id is ours and we did not know that it was retired, our disk was rolled back a second
+ * time, perhaps to before the fork. The recorded fork point is then unreliable, so we keep only the
+ * records that all regions have confirmed.
  *
- * A region restored from a backup stores no conflicts for the discarded records, because the other
- * regions have both of its histories. */
+ * If this region was restored from a backup, the discarded records do not become conflicts, because
+ * the other regions already have the writes from both sides of the fork. */
 static void rewind_to_fork(struct region_state *s, const struct region_retired_writer *e,
                            struct state_before_table_change before)
 {

@@ -337,10 +337,9 @@ static void begin_confirm_round(struct region_quorum *q, int64_t now_ms)
 /* Starts the next round after the request has run. Normally that round waits for a majority of
  * regions to confirm.
  *
- * If the request ran without catching up first (`early`), this member must catch up now. The
- * exception is a request that wrote a replication record, for which the confirmation round is
- * enough. A member of another region that has applied the new record has also applied everything
- * that its own region committed earlier. */
+ * A request that skipped the catch-up round (`early`) must make up for it now, unless it wrote a
+ * replication record. For such a write the confirmation round gives the same guarantee: a member
+ * that has applied the record has also applied everything that its own region committed before. */
 void region_quorum_on_request_executed(struct region_quorum *q, bool whole, int64_t now_ms)
 {
     const struct region_state *s = *q->y->state;

@@ -42,9 +42,9 @@ enum region_outcome region_predict_record_outcome(const struct region_state *s, 
         return REGION_CHAIN;
     if (r->unknown)
         return REGION_KIND;
-    /* r->deps lists only the dependencies that are new since the writer's previous record. Check
-     * the older dependencies as well, because anti-entropy may have copied the writer's earlier
-     * records without them. */
+    /* The record can be applied once we have everything that its writer had seen. r->deps lists
+     * only what is new since the writer's previous record. The older dependencies must be checked
+     * too, because anti-entropy may have copied the earlier records without them. */
     return region_has_applied_version_vector(s, group, &r->deps) &&
                    region_has_applied_version_vector(s, group,
                                                      region_vector_seen_by_writer(s, group, origin))
@@ -88,9 +88,9 @@ enum region_admission region_admit_remote_record_to_raft_log(const struct region
 /* True if the region that wrote `op` had already applied the local entry `here`, so that the two
  * writes are not concurrent.
  *
- * Record numbers are ambiguous if the history of the writer of `here` has forked, because both
- * branches use them. If `op` was written before the fork was resolved, only entries from before the
- * fork count as seen. */
+ * This is normally decided by record number. But if the writer of `here` has forked, both sides of
+ * the fork use the same numbers. So for an `op` that was written before the fork was resolved,
+ * `here` counts as seen only if it precedes the fork. */
 static bool had_seen(const struct region_state *s, uint32_t group, const struct entry *op,
                      const struct region_record *r, const struct entry *here)
 {

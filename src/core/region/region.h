@@ -343,9 +343,9 @@ bool region_conflict_restore_may_undo_revocation(const struct region_conflict *c
 
 /* True for the key of a revoked token or mesh certificate (denylist.c). */
 bool region_is_denylist_key(struct span key);
-/* Compares two values of a denylist key. Returns true if `lost` has not expired and revokes more
- * than `current`: either `current` is empty, or it only schedules a revocation that `lost` makes
- * immediate. */
+/* True if `lost`, the losing value of a denylist key, revokes more than the key's `current` value.
+ * For that, `lost` must not have expired, and `current` must either be empty or only schedule a
+ * revocation that `lost` makes immediate. */
 bool region_lost_denylist_value_revokes_more(struct span lost, struct span current, int64_t now_ms);
 
 /* True for the key of a revocation marker: an internal tombstone that replicates a revocation

@@ -249,12 +249,12 @@ static uint64_t next_probe(const struct bisection *b, uint64_t serial)
     return serial == 1 ? b->high : b->low + (b->high - b->low + 1) / 2;
 }
 
-/* Processes one reply in the binary search for the fork point, by comparing the peer's cumulative
- * hash with ours. If either hash is no longer available, the search moves to higher record numbers,
- * because regions keep their newest hashes.
+/* Processes one reply in the binary search for the fork point, by comparing the peer's chain hash
+ * with ours. If either side no longer has the hash, the search moves on to later records, whose
+ * hashes are more likely to be kept.
  *
- * A region restored from a backup has only the hash of its last record. Unless that hash differs,
- * all records in the backup are assumed to precede the fork. */
+ * A region restored from a backup knows only the hash of its last record. If no difference is found
+ * there, all records in the backup are assumed to precede the fork. */
 static void narrow_bisection(struct region_sync *y, struct bisection *b)
 {
     const struct region_state *s = *y->state;

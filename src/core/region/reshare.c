@@ -193,15 +193,15 @@ bool region_sync_encode_backup_restore_marker(struct region_sync *y, struct buf 
     return true;
 }
 
-/* True if the region table shows no failure since `backup` was taken, except this region's restore
- * from it.
+/* True if the region table shows no failure since `backup` was taken, other than this region's
+ * restore from it.
  *
- * If so, restored local keys can safely be replaced when their prefix was shared after the backup.
- * This region must have agreed to share the prefix, so by then it had either deleted those keys or
- * replicated them itself.
+ * This decides whether a restored local key may be replaced without a conflict, if its prefix was
+ * shared after the backup. To agree to the sharing, this region had to delete or replicate its keys
+ * there. So without a further failure, the other regions have the later state.
  *
- * A failure of another region matters only if the prefix's rule was replaced, because the failed
- * region may then have had the only copy of the keys. */
+ * Another region's failure counts only if the prefix's rule has been replaced, because that region
+ * may then have had the only copy of the keys. */
 static bool restore_is_only_failure(const struct region_state *s, struct backup_note backup,
                                     const struct region_prefix_rule *rule)
 {

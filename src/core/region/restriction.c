@@ -127,8 +127,9 @@ static void append_added(const struct change *c, json_t *list)
     json_decref(listed);
 }
 
-/* Reapplies a change to a login allowlist. If `current` has items that the change removed, they are
- * replaced by the items that the change added. */
+/* Applies the change `c` to `current`, another version of a list of who may log in. Items that the
+ * change removed are removed from `current` too. Only if there were any are the items that it added
+ * appended, as their replacement. */
 static json_t *repeat_allowed(const struct change *c, json_t *current)
 {
     if (c->field->nothing && !json_array_size(current))
@@ -308,8 +309,8 @@ static const struct field fields[] = {
     { "token_max_ttl", repeat_limit, .zero = INT64_MAX },
     { "token_explicit_max_ttl", repeat_limit, .zero = INT64_MAX },
     { "token_num_uses", repeat_limit, .zero = INT64_MAX },
-    /* Here 0 is the strictest value: it means "not periodic", and only a periodic token can live
-     * forever. */
+    /* For token_period, 0 is the strictest value instead of "unlimited": it means that tokens are
+     * not periodic, and only periodic tokens can be renewed forever. */
     { "token_period", repeat_limit, .zero = 0 },
     { "token_no_default_policy", repeat_choice, .strict = "true", .unset = "false" },
     { "alias_metadata", .repeat = repeat_members },
@@ -516,12 +517,12 @@ static void find_denying_policies(const struct region_state *s, json_t *was, jso
     json_decref(old);
 }
 
-/* `names` lists policies with deny rules that a concurrent write added to a Vault role or user. If
- * `record` lacks one of them, blocks all its logins by binding it to no address. Returns true if
- * that changed the record.
+/* A concurrent write has added the policies in `names`, which contain deny rules, to a Vault role
+ * or user. If `record` lacks one of them, this blocks all its logins, by setting token_bound_cidrs
+ * to match no address. Returns true if that changed the record.
  *
- * Adding the missing policy would be unsafe: it may also grant access, and its text may have been
- * discarded. */
+ * Adding the missing policy instead would be unsafe: it may also grant access, and the write that
+ * created it may have been discarded. */
 static bool require_policies(json_t *record, json_t *names)
 {
     json_t *listed = set_of(json_object_get(record, "token_policies"));

@@ -162,10 +162,10 @@ struct change {
 };
 
 /* Call when a write gives `e` the grant `id`. If that grant was revoked earlier, adds a REGRANTED
- * marker and removes the old revocation markers. They would otherwise be replicated again if this
- * region were expelled.
+ * marker and removes the old revocation markers. If they stayed and this region were later
+ * expelled, they would be replicated again and revoke the grant.
  *
- * Two kinds of marker are not removed. A deleted role's marker still applies to other users. The
+ * Two kinds of marker are kept. The marker of a deleted role still applies to other users. The
  * marker for the deletion of `e` itself keeps the recreated entry from getting its old password or
  * keys back. */
 static void note_grant(struct region_state *s, const struct entry *e, uint64_t id)
@@ -317,14 +317,15 @@ static bool was_unseen(const struct region_state *s, const struct entry *e,
            !entry_is_in_vector(marker, region_vector_seen_by_writer(s, AUTH_GROUP, e->origin));
 }
 
-/* True if the revocation `marker` must be enforced on `e`, because the writer of `e` did not know
- * of the revocation.
+/* True if the revocation `marker` must be enforced on `e`, because the writer of `e` may not have
+ * known of the revocation.
  *
- * The writer's version vector alone cannot prove that the writer knew. The vector may date from a
- * later write, or include records that were still being copied. So we also require a REGRANTED
- * marker, which a writer leaves when it knowingly restores a revoked grant. Once all regions have
- * the revocation, the vector alone is trusted: the writer may have dropped the revocation marker,
- * and would then leave no REGRANTED marker. */
+ * The writer's version vector cannot prove that it knew: the vector may date from a later write, or
+ * include records that were still being copied. The proof is a REGRANTED marker, which a writer
+ * leaves when it knowingly restores a revoked grant.
+ *
+ * Once all regions have the revocation, no such proof is required. The writer may then have dropped
+ * the revocation marker, and so cannot leave a REGRANTED one. */
 static bool applies(const struct region_state *s, const struct entry *e, const struct entry *marker,
                     uint64_t grant, const struct region_vector *before)
 {
@@ -570,7 +571,8 @@ static void enforce_on_entry(struct region_state *s, uint8_t space, struct span 
     bool changed = remove_revoked(s, &next, before, false, &arena, &cause);
     if (changed && s->clock_rules && is_secret(&next))
         secret_entry_advance_update_time(&next, &arena);
-    /* For a secret, store the conflict without the destroyed versions. */
+    /* The old value is stored as a conflict. For a secret, store the new value instead, so that the
+     * conflict does not keep the destroyed versions. */
     struct entry lost = e;
     if (is_secret(&e))
         lost.value = next.value;
@@ -688,13 +690,13 @@ static bool has_grant(const struct region_state *s, struct acl_restriction_check
                : region_entry_has_grant(c->entry, m->grant, s->cascade_rules, s->alloc);
 }
 
-/* Detects that another region's write `e` deliberately restores revoked access: `e` has a grant
- * although its writer had seen that grant's revocation. Adds a REGRANTED marker, so that we do not
- * revoke the grant again. The writer normally sends that marker itself, but not if it had already
- * dropped the revocation marker.
+/* Checks whether another region's write `e` deliberately gives revoked access back, that is,
+ * whether `e` has a grant whose revocation its writer had seen. If so, adds a REGRANTED marker, so
+ * that we do not revoke the grant again. The writer normally sends that marker itself, but cannot
+ * if it has already dropped the revocation marker.
  *
- * Call before applying the writer's next record, which would change what the writer is known to
- * have seen. */
+ * Call this before applying the writer's next record, which would change our view of what the
+ * writer had seen. */
 static void note_received_grants(struct region_state *s, const struct entry *e)
 {
     const struct region_vector *seen = region_vector_seen_by_writer(s, AUTH_GROUP, e->origin);

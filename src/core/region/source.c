@@ -79,13 +79,12 @@ static bool handle_chain(struct anti_entropy_server *x, struct decoder *in)
     return true;
 }
 
-/* True if we would send the requesting region only part of a prefix. That happens when the prefix's
- * rule has changed but kept `group`, and its keys are still being copied to us under the new rule.
- * Anti-entropy omits the keys from the old rule, so a new region would mistake the partial copy for
- * a complete one.
+/* True if we must not serve the group yet, because we have only part of one of its prefixes. After
+ * a prefix's rule changes, its keys are replicated again, and anti-entropy sends only those that
+ * have arrived under the new rule. A new region would mistake them for the whole prefix.
  *
- * The region that makes the copy (`founder`) is served anyway, because it must catch up before it
- * can copy. */
+ * The region that replicates the keys (`founder`) is served anyway, because it must catch up before
+ * it can do so. */
 static bool would_serve_partial_copy(const struct anti_entropy_server *x, uint32_t group)
 {
     const struct region_state *s = *x->sync->state;

@@ -421,9 +421,8 @@ bool region_key_awaits_initial_sync(const struct region_state *s, struct span ke
         s ? region_find_prefix_rule_for_key(s->table, key) : NULL;
     if (!rule || !region_self_is_in_replication_group(s, rule->group))
         return false;
-    /* Catching up counts as the initial sync only if this region has applied no records of the
-     * group. A region that catches up after an outage or a restore already has the keys, although
-     * they may be outdated. */
+    /* A region that is catching up lacks the keys only if it has never applied a record of the
+     * group. After an outage or a restore it has them, although they may be outdated. */
     if (regions_local_region_is_joining_group(s->table, rule->group) &&
         !s->groups[rule->group].applied.n)
         return true;

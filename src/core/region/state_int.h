@@ -52,9 +52,9 @@ struct row {
     uint64_t origin, chain;
     /* The writer's version vector: the records that it had seen.
      *
-     * A row with FATE_REISSUE reuses this field for the discarded records that may also exist in
-     * the surviving history. They become conflicts (FATE_REVIEW) instead of being replicated
-     * again. */
+     * In a row with FATE_REISSUE, this field has another meaning. It says up to which record the
+     * discarded records may also be in the history that survived the fork. Those records become
+     * conflicts (FATE_REVIEW) instead of being replicated again. */
     struct region_vector seen;
     struct history_position
         ahead;    /* the last record whose writes anti-entropy has copied here, applied or not */
@@ -284,8 +284,9 @@ void non_kv_items_free_removed(struct region_state *s); /* does nothing while a 
 /* Drops a batch of the tombstones that every region of the group has, and of the overwritten
  * entries that hidden.c saved. The group must not be catching up. */
 void region_gc_stable_tombstones(struct region_state *s, uint32_t group, int64_t now_ms);
-/* Call for each item loaded from a checkpoint. If `x` is a tombstone that all current regions have,
- * counts it in s->held, the number of tombstones kept only for a removed region. */
+/* Call for each item loaded from a checkpoint, to recompute s->held. That counter includes `x` if
+ * it is a tombstone that all current regions have, and so is kept only in case a removed region
+ * returns. */
 void non_kv_item_count_if_retained_tombstone(struct region_state *s, struct non_kv_item *x);
 
 /* ---- hidden.c: entries that a comparison has overwritten ahead of the version vector ---- */
@@ -294,9 +295,9 @@ void non_kv_item_count_if_retained_tombstone(struct region_state *s, struct non_
  * anti-entropy replaces it with `theirs`. */
 void anti_entropy_save_local_entry_for_abort(struct region_state *s, uint32_t group,
                                              const struct entry *here, const struct entry *theirs);
-/* Call when a replicated write `loser` loses to the local entry `here`. If an unfinished
- * anti-entropy run copied `here`, saves `loser` as the value to restore should the run be aborted,
- * unless a newer value is already saved. */
+/* Call when a replicated write `loser` loses to the local entry `here`. If `here` was copied by an
+ * anti-entropy run that is still unfinished, aborting that run would remove it, and `loser` should
+ * then win. So this saves `loser`, unless a newer value is already saved. */
 void anti_entropy_save_losing_write_for_abort(struct region_state *s, uint32_t group,
                                               const struct entry *here, const struct entry *loser);
 /* Call when a replicated write `loser` loses to the local entry `here`. Saves `loser` if the
@@ -440,8 +441,8 @@ void failover_epoch_restore_saved(struct region_state *s, struct saved_failover_
  * keys got under earlier sharing rules. */
 void failover_epoch_bump_past_key_versions(struct region_state *s,
                                            const struct region_prefix_rule *rule, int64_t now_ms);
-/* Calls failover_epoch_bump_past_key_versions for each prefix that this region is about to share as
- * its home. */
+/* For each prefix that this region is about to share as its home, picks a range of version numbers
+ * above those that its keys already have (failover_epoch_bump_past_key_versions). */
 void failover_epoch_bump_for_new_prefixes(struct region_state *s, int64_t now_ms);
 
 /* ---- revocation.c ---- */

@@ -117,8 +117,8 @@ struct sweep {
 struct restamp {
     uint64_t version; /* regions_change_counter when this timestamp correction began */
     int64_t since_ms; /* when the current wait for heartbeats began */
-    /* The last corrected timestamp that was assigned. It starts at the highest valid timestamp (see
-     * restamp.c), and is 0 until that is known. */
+    /* The corrected timestamp that was assigned last. It is 0 until the highest valid timestamp is
+     * known, and counts up from there (restamp.c). */
     uint64_t hlc;
     uint64_t replaced_hlc; /* the original timestamp of the write that was corrected last */
     struct tree queue;

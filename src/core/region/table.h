@@ -119,15 +119,14 @@ struct region_retired_writer {
     struct span name; /* name of the region that used this writer id */
     uint8_t why;      /* why the writer id was retired (enum writer_retirement_reason) */
     uint64_t epoch;   /* the version of the region table that retired the writer id */
-    /*
-     * The regions that discarded this writer's records after record number `common`, as a bit mask
-     * of indexes into the table that retired the writer id.
-     */
+    /* The regions that must discard this writer's records after number `common`, because they have
+     * the losing side of a fork. It is a bit mask of indexes into the table that retired the writer
+     * id. */
     uint32_t rewinds;
     uint64_t common, common_chain;
 };
-/* Placeholder for region_ended.last in a proposed table. The final record is not known until all
- * regions have confirmed. */
+/* Placeholder for region_retired_writer.last in a proposed table. The final record is not known
+ * until all regions have confirmed. */
 #define REGION_LAST_OPEN UINT64_MAX
 
 struct region_table {
@@ -138,7 +137,9 @@ struct region_table {
     const struct region_prefix_rule *rules; /* sorted by prefix */
     const struct region_retired_writer *ended;
     size_t n_regions, n_groups, n_rules, n_ended;
-    int64_t accepted_ms; /* records stamped up to this time are never held back for clock skew */
+    /* Records with timestamps up to this time are accepted even if they are ahead of the local
+     * clock (REGION_CHANGE_ACCEPT). */
+    int64_t accepted_ms;
     bool upgraded;       /* see regions_are_all_upgraded */
     /* A pending rule that will replace the current rule of its prefix; the prefix is empty if there
      * is none. A rule of kind REGION_LOCAL stops sharing the prefix. See reshare.c. */

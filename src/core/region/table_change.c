@@ -397,8 +397,8 @@ static enum err named_regions(const struct region_table *t, const struct region_
     return ERR_OK;
 }
 
-/* True if a former member of `group` is no longer in the region table. That region, or its
- * replacement, would be put back into the group when it joins. */
+/* True if a region that belonged to `group` has been removed and is not back. If that region or a
+ * replacement joins later, it is put into this group again. */
 static bool awaits_removed_region(const struct region_table *t, uint32_t group)
 {
     for (size_t i = 0; t->upgraded && group > 1 && i < t->n_ended; i++)

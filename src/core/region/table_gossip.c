@@ -245,7 +245,7 @@ static enum step evaluate_as_confirmer(const struct regions *r, const struct gos
 {
     bool stands = w->next.epoch && w->proposer == r->proposer && w->serial == r->serial;
     if (!r->now.table.epoch && w->now.epoch >= r->next.table.epoch)
-        return STEP_WITHDRAWN; /* the federation has a newer table that omits this cluster */
+        return STEP_WITHDRAWN; /* we are joining, but the federation has moved on without us */
     if (w->origin == r->proposer)
         return stands || w->version <= r->seen  ? STEP_NOTHING
                : has_confirmable_proposal(r, w) ? STEP_CONFIRM

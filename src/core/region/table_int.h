@@ -90,7 +90,7 @@ struct regions {
 
     uint64_t proposer;  /* writer id of the region that proposed the table `next` */
     uint64_t serial;    /* serial number of the proposal `next` */
-    uint64_t seen;      /* version of the gossip message that carried the proposal `next` */
+    uint64_t seen;      /* the sequence number of the gossip message that proposed `next` */
     uint32_t confirmed; /* for our own proposal: mask of the regions in `next` that confirmed */
     uint64_t origins[REGIONS_MAX]; /* the writer ids that the confirming regions reported */
     VEC(struct report) reports;

@@ -19,8 +19,8 @@ enum crdt_tag {
     TAG_TRANSFER = 'g',
     TAG_MEMBER = 'm', /* an element of a set, held in `text` */
     TAG_TOTAL = 'n',  /* a counter's total: `amount` sums one writer's additions */
-    /* A counter reset. `id` is the writer whose total was reset; `amount` and `serial` are copied
-     * from that total. */
+    /* A counter reset, which cancels one writer's total. `id` is that writer, and `amount` and
+     * `serial` are copied from its total at the time of the reset. */
     TAG_RESET = 'r',
     TAG_VALUE = 'v', /* a value that no later write has replaced */
 };

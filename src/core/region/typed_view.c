@@ -228,9 +228,9 @@ static bool was_replaced(struct region_state *s, struct span key, const struct c
     return false;
 }
 
-/* `lost` is a counter's per-writer total that was discarded, and `won` is the total that survives.
- * Returns true if `lost` was reached by adding to `won`. The lost amount is then exactly their
- * difference. */
+/* Compares two versions of one writer's total in a counter: `lost` was discarded, and `won`
+ * survives. Returns true if `lost` is `won` plus later additions. The amount lost is then exactly
+ * their difference. */
 static bool continues_winner(const struct region_state *s, const struct entry *lost,
                              const struct entry *won)
 {

@@ -186,8 +186,8 @@ static void replicate_auth(struct region_state *s, enum region_space space, stru
 }
 
 /* Call when `role` is created. After a forced move of the home region, a user's replicated entry
- * can still list a deleted role of the same name. Other regions would give the new role to that
- * user, so this replicates the current state of each such user again. */
+ * can still list an earlier, deleted role of the same name. Other regions would then give that user
+ * the new role. To prevent that, this replicates each such user again in its current state. */
 static void drop_former_members(struct region_state *s, struct span role,
                                 const struct region_write_info *about)
 {

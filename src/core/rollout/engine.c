@@ -259,12 +259,12 @@ static bool reselect_wave(const struct step_context *x, struct rollout_state *gr
            rollout_count_client_groups(grown, x->f->census).in > x->k->in;
 }
 
-/* `grown` is the rollout's state after replacement clients were selected for the current wave.
- * Returns that selection, reduced so that not too many clients restart at once.
+/* Limits how many replacement clients are added to the current wave at once, so that not too many
+ * restart together. `grown` is the rollout's state with all replacements selected. Returns its
+ * selection, reduced as needed.
  *
- * Normally fill_wave paces restarts by raising the wave's hash bound gradually. That does not help
- * here: a newly selected client whose hash is already below the bound gets the new values
- * immediately. */
+ * fill_wave paces restarts by raising the wave's hash bound gradually. That does not work here,
+ * because a replacement whose hash is already below the bound gets the new values immediately. */
 static struct rollout_selection limit_refill(const struct step_context *x,
                                              struct rollout_state grown)
 {

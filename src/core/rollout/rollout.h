@@ -225,12 +225,12 @@ struct rollout_tracked_processes {
     bool vacated;     /* a process has shut down cleanly since grown_ms */
 };
 
-/* Caps the range of client hashes that each wave covers.
+/* Keeps a small wave from reaching many clients that the rollout does not know about.
  *
- * A wave gives the new values to all clients whose hash is below a bound, but the bound is chosen
- * from the clients that the rollout counts. If the only counted client hashes to 90% of the range,
- * a wave of one would also reach 90% of all uncounted readers. So at or above limits[wave], a wave
- * includes only the hashes listed in `picks`. */
+ * A wave gives the new values to all clients whose hash is below a bound, and the bound is chosen
+ * to include enough known clients. If the only known client hashes to 90% of the range, a wave of
+ * one client would also reach 90% of all other readers. So the range ends at limits[wave], and
+ * clients above that limit are included only if they are listed in `picks`. */
 struct rollout_selection {
     uint64_t limited; /* a bit for each wave that has a limit */
     int64_t limits[ROLLOUT_ALL_WAVES_MAX];
