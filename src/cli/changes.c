@@ -167,8 +167,8 @@ void print_changes(const json_t *answer)
     size_t i, n = json_array_size(json_object_get(answer, "items"));
     long long all = jsonr_get_integer(answer, "changed");
     json_t *item;
-    /* The dry run of a single config, schema or guard has no "items"; the response itself is the
-     * item. */
+    /* The response to a dry run of a single config, schema or guard has no "items" list. It
+     * describes the one change at its top level. */
     if (json_object_get(answer, "change"))
         print_item(answer);
     json_array_foreach(json_object_get(answer, "items"), i, item)

@@ -12,8 +12,9 @@ void cli_print_change_impact(FILE *to, const json_t *answer);
 void cli_print_change_impact_if_nontrivial(FILE *to, const json_t *answer);
 /* Sends a write that may take more than one transaction, and prints its progress and result. */
 int cli_run_bulk_write(const struct options *o, struct buf *path, struct span body);
-/* Like cli_run_bulk_write, but does not print the result. Set `waits` if the request may take long
- * although its body is short. *out is the result or NULL; the caller must json_decref it. */
+/* Like cli_run_bulk_write, but returns the result in *out instead of printing it. The caller must
+ * json_decref *out, which may be NULL. Set `waits` for a request that may take long although its
+ * body is small, such as a rollback. */
 int cli_send_bulk_write(const struct options *o, struct buf *path, struct span body, bool waits,
                         json_t **out);
 /* Sends a request to /v1/batches/ID, with `verb` appended to the path. The caller must json_decref

@@ -19,18 +19,17 @@ const char *client_endpoint(const struct client *c); /* the address that c is co
 /* Logs in now instead of at the first call. Returns an exit status. */
 int client_log_in(struct client *c);
 
-/* Recovers when a member does not know the stored login token; the request functions below call it
- * in that case. A member forgets password logins when it restarts, while the other members keep
- * them. This function therefore reconnects to the next endpoint for which the login is valid,
- * unless the command is about one specific member.
+/* Recovers after a member has rejected the stored login token as unknown. A member forgets password
+ * logins when it restarts, but the other members keep them. This function therefore reconnects to
+ * the next endpoint for which the login is valid, unless the command is about one specific member.
  *
  * Failing that, it logs in again at the same member, if the login can be renewed. Otherwise it
- * returns false and changes nothing. */
+ * returns false and changes nothing. The request functions below call it automatically. */
 bool client_try_next_member(struct client *c);
-/* Reconnects to the next endpoint that does not report `reason`, which is ERR_NO_LEADER or
- * ERR_UNHEALTHY. Returns false and changes nothing if there is none. The request functions below
- * call it after an error that proves that the request had no effect. A command about one specific
- * member never switches. */
+/* Reconnects to another member after a request has failed with `reason` (ERR_NO_LEADER or
+ * ERR_UNHEALTHY). It picks the next endpoint that does not report the same problem. Returns false
+ * and changes nothing if there is none, or if the command is about one specific member. The request
+ * functions below call it when the failed request certainly had no effect. */
 bool client_try_healthy_member(struct client *c, enum err reason);
 
 /* Makes a unary gRPC call and returns an exit status. c owns *response, which is valid until the
@@ -71,9 +70,8 @@ int client_report_refusal(const struct client *c);
 int client_http_status(const struct client *c);
 struct span client_token(const struct client *c); /* the token from the login, or "" */
 
-/* Marks the gRPC error `e` as expected, so that later calls do not print it. Pass ERR_OK to print
- * all errors again. Returns true if the error passed to the previous client_expect has occurred
- * since. */
+/* Suppresses the printing of the gRPC error `e` in later calls. Pass ERR_OK to print all errors
+ * again. Returns true if the error that was suppressed until now has actually occurred. */
 bool client_expect(struct client *c, enum err e);
 
 /* Connects, makes one call and disconnects. On EXIT_DONE, *response is the undecoded message, in
@@ -117,12 +115,13 @@ struct http_header;
 /* Returns the session token for reads across regions, or "". */
 const char *cli_get_session_token(const struct options *o);
 void cli_update_session_token(const struct options *o, const struct http_header *headers, size_t n);
-/* Forgets the session token for reads across regions, unless the user has given --session. Call
- * this between a read and a write that is forwarded to the home region.
+/* Forgets the session token, which records the replicated writes that this command has seen. Does
+ * nothing if the user has given --session. Call it between a read and a write that is forwarded to
+ * the home region.
  *
- * The session token would make the home region wait until it has received all of this region's
- * writes. A home region that has paused replication, for example on a full disk, would then refuse
- * even an emergency write. */
+ * With the token, the home region would wait until it has received all of this region's writes. If
+ * it has paused replication, for example on a full disk, it would refuse even an emergency
+ * write. */
 void cli_drop_unsaved_session_token(const struct options *o);
 /* Deletes a range. Uses several requests if the range has more keys replicated between regions than
  * one transaction can delete. */

@@ -86,9 +86,9 @@ static void apply_context(struct options *o, const struct context *c)
         o->insecure_skip_verify = c->insecure_skip_verify;
     default_to(&o->cacert, c->cacert);
     if (c->insecure_skip_verify && !o->insecure_skip_verify)
-        /* The user has turned off the context's insecure_skip_verify, which may have been the only
-         * setting that enabled TLS. Default `cacert` to "", which keeps TLS on and verifies the
-         * server against the system's CAs. */
+        /* The user has overridden the context's insecure_skip_verify with false. If that was the
+         * context's only TLS setting, TLS would now be off. An empty `cacert` keeps TLS on, and
+         * verifies the server against the system's CAs. */
         default_to(&o->cacert, "");
     if (!o->cert) {
         o->cert = c->cert;
@@ -96,9 +96,9 @@ static void apply_context(struct options *o, const struct context *c)
     }
     if (!o->timeout_given && c->timeout_ms)
         o->timeout_ms = c->timeout_ms;
-    /* Log in with the context's user and password if there is no login token. A command that
-     * supervises a child process (`o->command`) logs in this way even if the context has a token
-     * for that user, because the process may outlive the token. */
+    /* Log in with the context's user and password if there is no login token. A command that runs a
+     * child process, such as `confman run`, prefers the password even to a stored token, because
+     * the process may outlive the token. */
     if (!o->token && (!c->token || (c->login_is_renewable && o->command)))
         default_to(&o->user, c->user);
     if (c->user && (!o->user || strcmp(o->user, c->user) == 0))
@@ -135,8 +135,9 @@ static int confirm_member(const struct options *o, struct context *c, struct are
                      o->endpoint, c->name, c->endpoint);
 }
 
-/* True if credentials in environment variables may be used with this context. They may not if
- * CONFMAN_ENDPOINT or CONFMAN_CONTEXT selects another cluster. */
+/* True if credentials from environment variables may be sent to the cluster of context `c`. False
+ * if CONFMAN_ENDPOINT or CONFMAN_CONTEXT names another cluster, because the credentials are then
+ * meant for that one. */
 static bool variables_apply_to(const struct context *c, struct arena *arena)
 {
     const char *endpoint = variable("CONFMAN_ENDPOINT"), *name = variable("CONFMAN_CONTEXT");
@@ -350,9 +351,9 @@ bool connection_forces_tls(const struct options *o)
 }
 
 /* True if the loopback address `endpoint` is in the member list of the cluster that the user named.
- * It is not enough to check that the user's endpoint is a loopback address too, because that
- * endpoint may be a tunnel or a container's port. The member list is cached, since a command may
- * visit every member. */
+ * A loopback address given by the user does not prove that the cluster is local, because it may be
+ * a tunnel or a container's port. The member list is cached, since a command may visit every
+ * member. */
 static bool is_local_member(const struct options *o, const char *endpoint)
 {
     static char asked[LOCAL_LIST_BYTES], members[LOCAL_LIST_BYTES];
@@ -447,8 +448,8 @@ struct member_list connection_list_members(const struct options *o, struct arena
     return found;
 }
 
-/* If a context's member is down, suggests its other members. That is better advice than to start a
- * new server. */
+/* After a refused connection, prints the addresses of the context's other members, if the command
+ * has not tried them all. This replaces the usual hint to start a server. */
 bool connection_suggest_other_members(const struct options *o, const char *why)
 {
     const char *members = o->context ? o->context->members : NULL;

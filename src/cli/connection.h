@@ -25,13 +25,15 @@ const char *connection_endpoints(const struct options *o);
 bool connection_is_pinned_to_member(const struct options *o);
 /* True if the options turn on TLS even for an address without https://. */
 bool connection_forces_tls(const struct options *o);
-/* True if stored credentials may be sent to this endpoint. An address learned from the cluster is
- * not trusted if it lacks TLS, or if it is a local address advertised by a remote member. */
+/* True if stored credentials may be sent to this endpoint. An address from the cluster's member
+ * list must use TLS if the user's endpoint does. It must also not be a loopback address of a remote
+ * member, which would reach a different server on this machine. */
 bool connection_trusts_endpoint(const struct options *o, const char *endpoint);
 /* After a connection has failed for the reason `why`, suggests the context's other members.
  * Returns false if it has printed nothing. */
 bool connection_suggest_other_members(const struct options *o, const char *why);
-/* The same for a failure that the current context's CA might have prevented. */
+/* After a connection has failed for the reason `why`, points out the current context if its CA
+ * might have prevented the failure. Returns false if it has printed nothing. */
 bool connection_print_unused_context(const struct options *o, const char *why);
 
 struct member_list {

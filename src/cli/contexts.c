@@ -149,8 +149,8 @@ struct context *contexts_get(const struct contexts *c, const char *name, struct 
     return one;
 }
 
-/* Stores an extra setting of the context `name` in the contexts file, as root[object][name]. A NULL
- * value removes the setting. */
+/* Stores a setting of the context `name` in the top-level field `object` of the contexts file, such
+ * as root["clusters"][name]. A NULL value removes the setting. */
 static void set_extra(struct contexts *c, const char *object, const char *name, const char *value)
 {
     if (value && !json_is_object(json_object_get(c->root, object)))

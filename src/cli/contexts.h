@@ -17,12 +17,13 @@ struct context {
     bool login_is_renewable;
 };
 
-/* The file is {"current": NAME, "contexts": {NAME: {...}}, "renewable": {NAME: TOKEN}, "clusters":
- * {NAME: ID}}. "renewable" and "clusters" are top-level fields because earlier releases reject
- * unknown fields in a context.
+/* The contexts file, which is JSON of the form {"current": NAME, "contexts": {NAME: {...}},
+ * "renewable": {NAME: TOKEN}, "clusters": {NAME: ID}}. The last two fields are kept outside the
+ * contexts because earlier releases reject unknown fields in a context.
  *
- * "renewable" marks a login that can be repeated. It holds a copy of the login token instead of a
- * boolean, so that the mark no longer matches once an earlier release stores a new login. */
+ * "renewable" marks a login that can be repeated with the stored password. It holds a copy of the
+ * login token instead of a boolean. If an earlier release then stores a different login, the copy
+ * no longer matches, and the mark has no effect. */
 struct contexts {
     struct user_file file;
     json_t *root, *all; /* the whole file, and its "contexts" field */

@@ -210,8 +210,8 @@ static int report(const char *unchecked, json_t *changes)
     }
     buf_close(&b);
     state.reported = true;
-    /* The calling verb treats EXIT_DRY_RUN like a failure. Mute the error messages that it would
-     * print. */
+    /* The subcommand will treat EXIT_DRY_RUN as a failure and try to print an error, so mute errors
+     * from here on. */
     cli_mute_errors(true);
     return EXIT_DRY_RUN;
 }

@@ -45,14 +45,15 @@ int dry_run_report(const char *unchecked);
 
 /* ---- for verbs ---- */
 
-/* For a subcommand that sets cli_verb.confirms. If cli_needs_confirmation returns true, the
- * subcommand must print what it would destroy to standard error, and call cli_prompt_confirmation.
- * That returns EXIT_DONE if the user agrees. */
+/* These two functions are for a subcommand that asks for confirmation itself (cli_verb.confirms).
+ * If cli_needs_confirmation returns true, the subcommand prints what it would destroy to standard
+ * error. It then calls cli_prompt_confirmation, which returns EXIT_DONE if the user agrees. */
 bool cli_needs_confirmation(const struct options *o);
 int cli_prompt_confirmation(const struct options *o);
-/* Returns EXIT_DONE if the subcommand, which must set cli_verb.confirms, may write the file. On a
- * terminal, asks before replacing a file that is_kind does not recognize. `kind` describes the
- * expected content, such as "a backup". */
+/* Asks for confirmation on a terminal before an unrelated file at `path` is overwritten. `is_kind`
+ * tells from a file's first bytes whether it has the expected content, and `kind` names that
+ * content, such as "a backup". Returns EXIT_DONE if the file may be written. The subcommand must
+ * set cli_verb.confirms. */
 int cli_confirm_file_overwrite(const struct options *o, const char *path, const char *kind,
                                bool (*is_kind)(struct span start));
 /* Adds a diff to the dry run's report, for a route that does not return one. Steals the reference

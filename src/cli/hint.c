@@ -38,9 +38,9 @@ void cli_print_error_hint(const char *said)
     }
 }
 
-/* Prints hints for a failed `confman join`, whose error may show that it was given the wrong port.
- * A member's peer port requires a certificate, and may reset the connection without a message. A
- * member's metrics port does not use TLS. */
+/* Prints hints if the error message `said` suggests that `confman join` was given the wrong port. A
+ * member's peer port requires a client certificate, and may reset the connection without a message.
+ * A member's metrics port does not use TLS, so the handshake fails. */
 void cli_print_join_error_hint(const char *said)
 {
     if (!said[0] || strstr(said, "certificate required") || strstr(said, "wrong version number") ||

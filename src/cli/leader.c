@@ -57,8 +57,9 @@ static struct span find_cluster_id(const char *page)
     return span_of(id, strcspn(id, "\n"));
 }
 
-/* True if an endpoint that the user configured reports this cluster ID. It can differ from the
- * stored ID, because a restore gives the cluster a new one. */
+/* True if one of the endpoints that the user configured reports the cluster ID `id`. This
+ * recognizes a cluster whose ID no longer matches the stored one, because it was restored from a
+ * backup. */
 static bool is_reported_by_named_endpoint(const struct options *o, struct span id)
 {
     char one[TCP_ADDRESS_MAX], page[READINESS_BYTES_MAX];
@@ -104,9 +105,9 @@ static bool is_not_ready(const char *page)
 
 enum probe_result { PROBE_PASSED, PROBE_NO_LEADER, PROBE_NOT_READY, PROBE_SILENT };
 
-/* Probes a member's readiness. Results are cached, because some commands reconnect for every
- * request. A cached success expires in less than readiness_timeout_ms, so the member is probed
- * again after any request that hangs for that long. */
+/* Probes a member's readiness. The result is cached, because some commands reconnect for every
+ * request. A success is cached for less than readiness_timeout_ms, so that a member is probed again
+ * after a request to it has hung for that long. */
 static enum probe_result probe_member(const struct options *o, const char *endpoint)
 {
     static struct {
@@ -124,9 +125,9 @@ static enum probe_result probe_member(const struct options *o, const char *endpo
         return PROBE_NO_LEADER;
     if (is_not_ready(page))
         return PROBE_NOT_READY;
-    /* The member counts as silent only if the probe failed slowly, as in a timeout. A quick
-     * failure, such as a refused connection, counts as passed, so that the caller's own request
-     * reports the error. */
+    /* Report the member as silent only if the probe took long to fail, as in a timeout. After a
+     * quick failure, such as a refused connection, let the probe pass. The caller's own request
+     * will then fail and report the real error. */
     if (!page[0] && loop_lasting_ms() - start > readiness_timeout_ms(o) / 2) {
         snprintf(silent.endpoint, sizeof(silent.endpoint), "%s", endpoint);
         silent.until_ms = loop_lasting_ms() + SILENCE_REMEMBERED_MS;

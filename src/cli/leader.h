@@ -27,9 +27,9 @@ bool endpoint_is_in_expected_cluster(const struct options *o, const char *endpoi
 bool endpoint_reports_no_leader(const struct options *o, const char *endpoint);
 /* Returns ERR_NO_LEADER or ERR_UNHEALTHY (not ready) if the member reports that, else ERR_OK. */
 enum err endpoint_check_readiness(const struct options *o, const char *endpoint);
-/* Probes the endpoint `one`. If the probe times out, looks for a replacement in *list, and prefers
- * an endpoint that has a leader. If none has, `one` is kept provided that it reports a leader
- * within --timeout. As a last resort, the first endpoint that answers is picked.
+/* Replaces the endpoint `one` if it does not answer a short readiness probe. The choices, from best
+ * to worst, are: an endpoint in *list that has a leader; `one` itself, if it reports a leader
+ * within the full --timeout; the first endpoint in *list that answers at all.
  *
  * If a replacement is picked, copies it to `one`, advances *list past it, prints a warning and
  * returns true. */

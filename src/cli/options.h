@@ -36,7 +36,8 @@ struct options {
     bool insecure_given, timeout_given;
     const char *context_name;      /* the value of --context */
     const struct context *context; /* NULL if none applies */
-    /* The name of the current context, if it has TLS settings but does not list the endpoint. */
+    /* The name of the current context if it has TLS settings that were not used, because it does
+     * not list the endpoint. It is mentioned in the hint after a TLS failure. */
     const char *unused_context;
     /* The endpoint that the user chose; the stored login is looked up by this address. Leave it
      * unchanged in a copy of the options that contacts another member of the same cluster. To

@@ -543,7 +543,8 @@ static int bind_options(const struct parser *p)
     int status = EXIT_DONE;
     for (const struct typed *t = p->typed; t < p->typed + p->n_typed && status == EXIT_DONE; t++) {
         const char *name = t->option->name;
-        /* An option can be both the verb's own and global, as --dry-run is. */
+        /* An option such as --dry-run can be both global and declared by the verb. It is then
+         * stored in both places. */
         bool own = verb_find_option(o->verb, name) >= 0;
         bool shared = find_global(name) && verb_uses_global_option(o->verb, name);
         status = own ? store(o, t) : shared ? EXIT_DONE : check_undeclared(o, t);

@@ -95,8 +95,8 @@ static int public_length(const struct options *o, const char *argument)
     return n < ARGUMENT_SHOWN_MAX ? (int)n : ARGUMENT_SHOWN_MAX;
 }
 
-/* True if the argument is a user name that contains a colon, such as "service:ci", and not
- * NAME:PASSWORD. Error messages show such a name only up to the colon, in case the rest is a
+/* True if the argument is known to be a user name with a colon, such as "service:ci", rather than
+ * NAME:PASSWORD. Error messages still cut such a name off at the colon, as they would a
  * password. */
 static bool is_cut_name(const struct options *o, const char *argument)
 {
@@ -139,9 +139,9 @@ static void write_hint(const struct options *o, const char *hint, struct buf *ou
 
 #define INSTANCE_POINTER "/instance_id: "
 
-/* Strips the prefix "/instance_id: " or ": " from a server's error message. These prefixes are JSON
- * Pointers into the request body, which the user never saw. To replace "/instance_id: ", the words
- * "the argument " are appended to `out`. */
+/* Skips the JSON Pointer at the start of a server's error message, because it refers to a request
+ * body that the user never saw. An empty pointer (": ") is dropped. "/instance_id: " is replaced by
+ * appending "the argument " to `out`. Returns the rest of the message. */
 static const char *skip_pointer(const char *text, struct buf *out)
 {
     if (!span_starts(span_text(text), SPAN(INSTANCE_POINTER)))
@@ -188,7 +188,8 @@ static enum err find_error(const char *code, const char *text)
     return code ? err_from_code(code) : err_from_text(text);
 }
 
-/* True if the command has the option --references-as-text, and it could avoid this error. */
+/* True if the error may come from an application's own ${...} placeholder being read as a
+ * reference, and the command offers --references-as-text to prevent that. */
 static bool may_be_placeholder(const struct options *o, enum err e)
 {
     return (e == ERR_REFERENCE_INVALID || e == ERR_REFERENCE_UNKNOWN || e == ERR_CYCLE) &&

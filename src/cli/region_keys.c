@@ -14,8 +14,8 @@ enum {
     /* Keys deleted per request. This is half of a transaction's limit, since other clients may add
      * keys to the range meanwhile. */
     DELETE_STEP_KEYS = 5000,
-    /* Lower limit on the keys per request. It cannot be 1, because the last key that is read is not
-     * deleted; it only marks where the next request starts. */
+    /* The smallest number of keys to read per request. It is 2 because the last key that is read is
+     * not deleted; it only marks where the next request starts. */
     DELETE_STEP_KEYS_MIN = 2,
 };
 

@@ -35,7 +35,7 @@ struct column {
 
 struct table;
 
-/* Pass this as pipe_heading to print the columns' headings, laid out like a row. */
+/* Pass this as `pipe_heading` to table_open to start piped output with a row of column headings. */
 #define TABLE_HEADINGS ""
 
 /* Starts a table. `columns` ends with an empty entry. Output to a pipe begins with the line

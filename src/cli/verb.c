@@ -140,8 +140,8 @@ const struct cli_verb *command_find_verb(const struct cli_command *c, const char
 
 const char *command_resolve_alias(const struct cli_command *c, const char *word)
 {
-    /* Pairs of an alias and its verb. The first match wins. So in a command that has both "delete"
-     * and "remove", such as `secret`, "rm" means "delete", the one that can be undone. */
+    /* Each pair is an alias and the verb that it stands for. The first match wins. `confman secret`
+     * has both "delete" and "remove", and there "rm" means "delete", which can be undone. */
     static const char *const aliases[][2] = { { "ls", "list" },
                                               { "rm", "delete" },
                                               { "rm", "remove" } };

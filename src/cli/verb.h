@@ -57,7 +57,8 @@ struct cli_verb {
      * args[1], and @1 for the part of args[1] before a colon. If this is NULL, the verb rejects
      * --dry-run, unless it declares and handles that option itself (dry_run.h). */
     const char *would;
-    const char *destroys_with; /* options that raise the effect from VERB_WRITES to VERB_DESTROYS */
+    /* Space-separated names of options that make the verb destructive (VERB_DESTROYS). */
+    const char *destroys_with;
     /* Inspects the stored data, and returns true if this run of the verb would destroy some of it
      * (VERB_DESTROYS). Called only when the command runs on a terminal. */
     bool (*destroys_if)(const struct options *o);
@@ -96,7 +97,8 @@ struct cli_command {
     /* Uses the global options as typed, without defaults from environment variables or the stored
      * context. */
     bool local;
-    /* The command is read from a line of a file, and accepts neither global nor short options. */
+    /* The command is read from a line of a file instead of the command line. It accepts neither
+     * global options nor short options. */
     bool embedded;
 };
 
@@ -112,13 +114,14 @@ const char *verb_usage_text_from_word_index(const struct cli_verb *v, int positi
 void verb_get_arg_count_range(const struct cli_verb *v, int *min, int *max);
 /* True if the argument at this position is a value, which may start with a dash. */
 bool verb_arg_at_position_is_value(const struct cli_verb *v, int position);
-/* True if the words match the verb's name, up to the end of the shorter of the two. */
+/* True if the first `n` typed words agree with the verb's name, even if either has more words than
+ * the other. For example, "quota" matches the verb "quota set". */
 bool verb_name_matches_leading_words(const struct cli_verb *v, const char *const *words, int n);
 /* The index of an option in v->options, or -1. */
 int verb_find_option(const struct cli_verb *v, const char *name);
 
-/* True if a global option applies to the verb. False if the verb ignores it, and for --dry-run and
- * --yes if they have no effect on the verb. */
+/* True if the verb makes use of the global option `name`. False if the verb lists it as ignored, or
+ * if it is --dry-run or --yes and would have no effect on this verb. */
 bool verb_uses_global_option(const struct cli_verb *v, const char *name);
 
 bool command_has_verbs(const struct cli_command *c);

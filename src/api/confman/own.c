@@ -15,7 +15,6 @@ struct request_builder {
     struct buf path, query, body;
 };
 
-/* Adds a query parameter, unless its value is empty. */
 static void add_text_param(struct request_builder *m, const char *name, struct span value)
 {
     if (!value.len)

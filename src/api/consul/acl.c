@@ -193,8 +193,8 @@ static enum level level_in_consul(const struct consul_acl *a, enum acl_kind kind
     return level;
 }
 
-/* Returns the lowest access level among the rules of this kind, which the token therefore has on
- * every name. */
+/* Returns the lowest access level that any of the token's ACL rules of this kind gives. The token
+ * has at least that level on every name. */
 static enum level lowest_level(const struct consul_acl *a, enum acl_kind kind)
 {
     enum level lowest = WRITE;
@@ -322,9 +322,9 @@ static void translate_sessions(struct consul_acl *a)
     grant(a, keys_prefix(KEYS_SESSION), keys_prefix_end(KEYS_SESSION), lowest);
 }
 
-/* Grants `level` on a service's keys. `rest` is appended to each of three key prefixes: those for
- * health, maintenance and registrations. A read-only grant applies only to the registrations
- * (KEYS_SERVICE), because lookups check only that prefix. */
+/* Grants `level` on a service's keys in the store. A service has keys under three prefixes (health,
+ * maintenance and registrations), and `rest` is the part that follows each prefix. Read access is
+ * granted only on the registrations, because that is all that a lookup checks. */
 static void add_catalog_region(struct regions *out, struct span rest, bool prefix, enum level level)
 {
     static const enum keys_name roots[] = { KEYS_HEALTH, KEYS_MAINTENANCE, KEYS_SERVICE };
@@ -334,9 +334,10 @@ static void add_catalog_region(struct regions *out, struct span rest, bool prefi
                    prefix, level == READ && roots[i] != KEYS_SERVICE ? NONE : level);
 }
 
-/* Translates Consul's node rules into permissions. A node's records are stored under the keys of a
- * service with an empty name. A rule such as node_prefix "web-" cannot be translated, because a
- * host that registers itself is keyed by its IP address, not by its node name. */
+/* Translates Consul's node rules into permissions. confman stores nodes as if they belonged to a
+ * service with an empty name. Only access to all nodes, or write access to one named node, can be
+ * expressed. A rule such as node_prefix "web-" cannot, because the key of a host that registers
+ * itself contains its IP address, not its node name. */
 static void add_nodes(struct regions *out)
 {
     struct consul_acl *a = out->acl;
@@ -353,12 +354,12 @@ static void add_nodes(struct regions *out)
     }
 }
 
-/* Translates a Consul service rule into permissions. In Consul, looking up a service also requires
- * read access to nodes. Without that (`reads_nodes` is false), a write rule must allow registering
- * but not lookups.
+/* Translates a Consul service rule into permissions. In Consul, a token that cannot read nodes
+ * (`reads_nodes` is false) cannot look up services, but a write rule still lets it register.
  *
- * To get this effect, the grant covers the service's key range except for its first key, "NAME/".
- * No instance is stored at that key, but a lookup needs permission on the whole range. */
+ * confman gives such a token the service's whole key range except the first key, "NAME/".
+ * Registering works, because no instance is stored at that key. A lookup is denied, because it
+ * needs permission on the whole range. */
 static void add_service_rule(struct regions *out, const struct acl_rule *r, bool reads_nodes)
 {
     struct consul_acl *a = out->acl;

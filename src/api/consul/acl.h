@@ -22,7 +22,7 @@ struct acl_rule {
     bool prefix;
     struct span name;
     enum acl_policy policy;
-    const char *origin; /* for reports, such as "policy web" */
+    const char *origin; /* where the rule is defined, such as "policy web"; used in reports */
 };
 
 struct acl_omission {
@@ -46,9 +46,10 @@ struct consul_acl {
     VEC(struct auth_permission) permissions; /* disjoint, and sorted by key */
 };
 
-/* Adds the rules of a policy in HCL or JSON. In a legacy token's rules, every name is a prefix.
- * Returns NULL, or why the text was not understood. The token must then get no permissions, because
- * the text may contain a denial. */
+/* Adds the rules of an ACL policy, written in HCL or JSON. If `legacy` is set, every name in the
+ * rules is a prefix, as in Consul's legacy tokens. Returns NULL, or a parse error. After an error
+ * the caller must give the token no permissions at all, because the text may contain a deny
+ * rule. */
 const char *consul_acl_add_policy(struct consul_acl *a, struct span text, bool legacy,
                                   const char *origin);
 void consul_acl_add_service_identity(struct consul_acl *a, struct span service);

@@ -45,8 +45,8 @@ static bool may_read_any_instance(const struct consul_response_writer *t,
     return false;
 }
 
-/* True if the caller may read the instance. The built-in instance of a cluster member has no record
- * and is never visible here. */
+/* True if the caller may read the instance. Always false for the built-in instance that represents
+ * a cluster member, which has no stored registration. */
 static bool is_visible(const struct consul_response_writer *t, const struct catalog_instance *i)
 {
     return i->record && may_read_instance(t, i);
@@ -585,7 +585,8 @@ static void answer_health_state(struct consul_response_writer *t)
 
 static struct span member_address(struct consul_response_writer *t, const struct consul_member *m)
 {
-    struct span host = m->place.address; /* empty until an agent's node has been registered */
+    /* The address is empty for an agent whose node is not registered yet. */
+    struct span host = m->place.address;
     bool v6 = host.len && memchr(host.data, ':', host.len);
     return arena_format_span(t->arena, v6 ? "[%.*s]:%u" : "%.*s:%u", SPAN_ARG(host), m->place.port);
 }
@@ -756,12 +757,11 @@ uint64_t consul_compute_response_index(const struct consul_call *c, const struct
 }
 
 /* Keeps X-Consul-Index from going backward, because some clients ignore a response unless its index
- * rises. If a client's ?index is above this member's index, the member adds a multiple of
- * INDEX_STEP to its own. The real index is still the value modulo INDEX_STEP, so members need no
- * state per client.
+ * rises. A client's ?index can be above this member's index. It may come from a member that is
+ * further ahead or has provisional writes, or from the cluster before a restore.
  *
- * A client can get a higher index from a member that is further ahead or has provisional writes, or
- * from the cluster before a restore. */
+ * This member then adds a multiple of INDEX_STEP to the index that it reports. Any member can
+ * recover the real index as the value modulo INDEX_STEP, so no state is kept per client. */
 #define INDEX_STEP UINT64_C(1000000000000)
 
 uint64_t consul_keep_index_monotonic(uint64_t index, uint64_t clients)

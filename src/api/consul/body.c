@@ -103,7 +103,7 @@ static bool reject_connect(struct reading *r, const struct jdoc *v, void *into)
 
 static const struct member service_members[] = {
     { "Name", SHAPE_TEXT, SERVICE_AT(name), NULL },
-    /* "Service" is the name of this field in responses and in the catalog API. */
+    /* Accept "Service" as an alias of "Name", because responses and the catalog API use it. */
     { "Service", SHAPE_TEXT, SERVICE_AT(name), NULL },
     { "ID", SHAPE_TEXT, SERVICE_AT(id), NULL },
     { "Tags", SHAPE_TEXTS, SERVICE_AT(tags), NULL },

@@ -270,7 +270,7 @@ static bool read_query(struct reading *r)
            consul_reject(r, 400, "Invalid value for ?passing");
 }
 
-/* Rejects a write that asks for a dry run. The route's kind is checked as well as the HTTP method,
+/* Rejects a write that asks for a dry run, because Consul's API has none. A GET can be a write too,
  * because some Consul routes write on GET. */
 static bool check_dry_run(struct reading *r)
 {

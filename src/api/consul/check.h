@@ -11,7 +11,8 @@ struct parsed_check {
     struct span http, tcp, udp, grpc, h2ping, script, alias,
         alias_node; /* what to probe; only one of these fields is used */
     struct span method, body, server_name;
-    /* For a check that `confman agent` runs and registers as a TTL check: its real type. */
+    /* The real type of a check that `confman agent` runs itself. The agent registers such checks as
+     * TTL checks, and reports their results. */
     struct span agent_type;
     struct texts args, headers;
     bool grpc_tls, tcp_tls, skip_verify, no_redirects;
@@ -35,7 +36,7 @@ bool consul_validate_service_check_id(struct reading *r, struct span id) MUST_CH
 bool consul_is_valid_check_status(struct span s);
 /* Converts a validated check to the catalog's form. */
 struct catalog_check consul_check_to_catalog(const struct parsed_check *g);
-/* Writes the field "Definition"; c is NULL for a built-in check. Unless `whole` is set, leaves out
- * what may hold credentials: headers, the body and parts of the URL. */
+/* Writes the JSON field "Definition" of the check `c`, which is NULL for a built-in check. Headers,
+ * the body and parts of the URL may hold credentials, and are left out unless `whole` is set. */
 void consul_write_check_definition(struct jsonw *w, const struct catalog_check *c, bool whole,
                                    struct arena *arena);

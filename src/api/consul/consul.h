@@ -49,8 +49,9 @@ enum consul_consistency { CONSUL_DEFAULT, CONSUL_STALE, CONSUL_CONSISTENT };
 struct filter;
 struct prepared_query;
 
-/* The value of hide_after_ms for a check that only its client updates, through the catalog API. It
- * keeps the instance listed however long the check is critical. */
+/* A value of hide_after_ms that means "never": the instance stays listed however long its check is
+ * critical. It is used for checks that nobody runs, and that a client updates through
+ * /v1/catalog/register. */
 #define NEVER_HIDE_MS (INT64_C(100) * 365 * 24 * 3600 * 1000)
 
 /* A check that a client registers on behalf of another host, through the catalog API. */
@@ -75,11 +76,13 @@ struct consul_entry {
  * "false". */
 #define CONSUL_NODE_HEADER "x-confman-node"
 #define CONSUL_QUORUM_HEADER "x-confman-quorum"
-/* In responses to an agent: "CLUSTER_ID/REVISION". The revision is 0 if it may be stale. */
+/* A response header for `confman agent`, with the value "CLUSTER_ID/REVISION". The revision is 0 if
+ * the member's state may be stale. */
 #define CONSUL_HISTORY_HEADER "x-confman-history"
-/* In this request header, `confman agent` asks what the caller may read. It lists each instance as
- * "SERVICE/ID,", with both parts percent-encoded, and its node as "/,". The response header repeats
- * the readable items, whether or not they are registered, or is "*" for all. */
+/* `confman agent` uses this header to ask a member which of the agent's instances a caller may
+ * read. The request lists each instance as "SERVICE/ID,", with both parts percent-encoded, and the
+ * agent's node as "/,". The same header in the response lists those that the caller may read,
+ * whether or not they are registered, or is "*" for all. */
 #define CONSUL_READABLE_HEADER "x-confman-readable"
 enum { CONSUL_READABLE_BYTES_MAX = 3000 };
 /* The node check that the heartbeats of `confman agent` keep passing. On a host without an agent it
@@ -99,7 +102,8 @@ struct consul_call {
     uint64_t index;
     int64_t wait_ms;
     enum consul_consistency consistency;
-    bool leader;             /* The read is linearizable only because the request has ?leader. */
+    /* True if the read is linearizable only because the request has the parameter ?leader. */
+    bool leader;
     int64_t max_stale_ms;    /* the greatest age of a stale read; 0 for any */
     const struct span *tags; /* instances must have all these tags, ignoring case */
     size_t n_tags;
@@ -131,8 +135,10 @@ struct consul_call {
     bool recurse, keys, raw; /* the query flags ?recurse, ?keys and ?raw of GET /v1/kv */
     struct span separator;   /* listed keys are cut after this separator */
     struct consul_session session;
-    struct span node;  /* the session's node; empty for the caller's host */
-    struct span event; /* for GET event/list, the event name; empty for all */
+    struct span node; /* the session's node; empty for the caller's host */
+    /* The name of the prepared query. If the request body also has an ID, that is stored in
+     * `id`. */
+    struct span event;
     /* Fields for prepared queries. `id` is the ID in the body, if it has one. */
     struct span query_name;
     /* The prepared query to store, as JSON without "ID". Empty unless the request creates or
@@ -183,13 +189,13 @@ struct consul_view {
 
 /* Returns the X-Consul-Index of a response. It changes whenever the response may have changed. */
 uint64_t consul_compute_response_index(const struct consul_call *c, const struct catalog *catalog);
-/* Returns the X-Consul-Index to send, given this member's `index` and the ?index of the request
- * (`clients`). Adds the smallest multiple of 10^12 to `index` that makes it at least `clients`, so
- * a client never sees the index go backward. If the data is unchanged, the result equals
- * `clients`. */
+/* Returns the X-Consul-Index to send, so that a client never sees the index go backward. `index` is
+ * this member's index, and `clients` is the request's ?index. The result is `index` plus the
+ * smallest multiple of 10^12 that makes it at least `clients`. If the data is unchanged, the result
+ * equals `clients`. */
 uint64_t consul_keep_index_monotonic(uint64_t index, uint64_t clients);
-/* True if the client has already seen newer data. `index` must come from
- * consul_keep_index_monotonic. */
+/* True if the client has already seen newer data than this member has. `clients` is the request's
+ * ?index, and `index` must come from consul_keep_index_monotonic. */
 bool consul_client_has_seen_newer_index(uint64_t index, uint64_t clients);
 /* Writes the response to a read into body. *out points into body. */
 void consul_build_read_response(const struct consul_call *c, const struct consul_view *view,

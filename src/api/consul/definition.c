@@ -19,7 +19,7 @@ struct source {
     size_t place; /* offset in the text of the definition that is being read */
 };
 
-/* A string field that the reader adds to a definition. */
+/* A string field that the parser adds to a service or check definition. */
 struct extra {
     const char *name;
     struct span value;
@@ -159,8 +159,9 @@ static bool is_users_file(const struct source *s)
 
 static bool is_replaced(const struct jdoc *field, const struct extra *extras, size_t n)
 {
-    /* Always drop the original "Token" field. Other fields of the wrong JSON type are kept so that
-     * the decoder rejects them, but the decoder does not check the type of "Token". */
+    /* Always drop the original "Token" field, whose type the decoder does not check. Any other
+     * field is replaced only if it is a string or null, so that the decoder still sees and rejects
+     * a value of the wrong type. */
     if (is_named(field, "Token", NULL))
         return true;
     for (size_t i = 0; i < n; i++)
@@ -170,7 +171,8 @@ static bool is_replaced(const struct jdoc *field, const struct extra *extras, si
     return false;
 }
 
-/* In Consul's files, a weight that is left out is 1. In its API, it is 0. */
+/* Sets each missing service weight to 1, which is the default in Consul's configuration files.
+ * Consul's HTTP API would treat a missing weight as 0. */
 static void add_default_weights(struct jdoc *weights, struct arena *arena)
 {
     static const char *const names[] = { "Passing", "Warning" };
@@ -351,8 +353,8 @@ static bool add_setting(struct source *s, const struct jdoc *field)
 
 /* ---- files ---- */
 
-/* Records each field's offset in the text. The offset is known only if the field's name has no
- * escapes, because the name then points into the text. */
+/* Sets the `mark` of each JSON field to its offset in `text`. The offset is derived from the
+ * field's name, which points into `text` unless it contains escapes. */
 static void mark_json(struct jdoc *v, struct span text)
 {
     uintptr_t place = (uintptr_t)v->name.data - (uintptr_t)text.data;

@@ -10,9 +10,9 @@
 /* Limit on the services, checks and maintenance entries of one host. */
 enum { CONSUL_DEFINITIONS_MAX = 4096 };
 
-/* `confman agent` appends this suffix to its node name if that name is a cluster member's, or has
- * the generated form "ip-10-0-0-5". Such nodes hold the services that a host registers without an
- * agent, and the agent needs a node of its own. */
+/* `confman agent` needs a catalog node of its own. Two kinds of node name are already used for
+ * services that are registered without an agent: a cluster member's name, and a generated name such
+ * as "ip-10-0-0-5". The agent appends this suffix if its name is of either kind. */
 #define CONSUL_AGENT_SUFFIX "-agent"
 
 enum consul_definition_kind { CONSUL_IS_SERVICE, CONSUL_IS_CHECK, CONSUL_IS_MAINTENANCE };
@@ -78,8 +78,8 @@ void consul_write_agent_check(struct jsonw *w, const struct consul_definition *d
 
 struct consul_host_item {
     const struct consul_definition *is;
-    /* For a check: its last result. For a service: a status, such as maintenance, that applies
-     * unless one of its checks has a worse one. */
+    /* For a check, this is its last result. For a service, it is a base status such as maintenance;
+     * the service's health is the worst of this and the statuses of its checks. */
     enum catalog_status status;
     struct span output;
     /* True if the caller may see this item. Hidden items still affect the health of their

@@ -49,9 +49,9 @@ static const struct catalog_record *node_record(struct consul_response_writer *t
     if (t->node == a)
         return &t->node_record;
     size_t stored = a->itself ? stored_bytes(a->itself) : 0;
-    /* Each record that is read normally adds its size to the CPU budget for ?filter=. A node's
-     * record adds nothing for /v1/catalog/services, because that route reads the same node once per
-     * service, which would inflate the budget. */
+    /* Reading a record normally raises the CPU budget for ?filter= by the record's size. Make an
+     * exception for nodes in /v1/catalog/services. That route reads the same node once per service,
+     * which would raise the budget many times for the same data. */
     bool repeats = t->call->op == CONSUL_CATALOG_SERVICES;
     grant_steps(t, repeats ? 0 : stored);
     (void)consul_filter_charge_budget(&t->run, stored);
@@ -83,8 +83,8 @@ void consul_write_node_id(struct consul_response_writer *t, const char *name,
 static void write_node_name(struct consul_response_writer *t, const struct catalog_agent *a)
 {
     char name[CATALOG_NODE_NAME];
-    /* If the node is a cluster member of another region, read its name from the node's record. The
-     * local copy of that region's catalog has the name nowhere else. */
+    /* For a cluster member of another region, take the name from the node's stored record. The
+     * local copy of that region's catalog does not keep members' names anywhere else. */
     struct span member = a->itself && !a->named && !a->member ? node_record(t, a)->name : SPAN_NONE;
     jsonw_put_text(&t->w, "Node", member.len ? member : catalog_node_name(a, name));
 }

@@ -226,9 +226,9 @@ bool consul_parse_entry_register(struct reading *r)
     return read_entry(r, &g, &out) && read_registration(r, &g, out);
 }
 
-/* True if a catalog/deregister body has fields of a registration, such as Service or Check. The
- * client then probably means to remove only that part of the node, not the whole node. NodeMeta and
- * TaggedAddresses count only if Address is missing. */
+/* True if a catalog/deregister body has fields that belong in a registration, such as Service or
+ * Check. Such a client probably wants to remove only that service or check, not the whole node.
+ * NodeMeta and TaggedAddresses are treated as such fields only if the body has no Address. */
 static bool describes_part(const struct given_entry *g)
 {
     return g->id.len || (!g->address.len && (g->facts.n_meta || g->facts.n_tagged)) ||

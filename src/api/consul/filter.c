@@ -23,10 +23,11 @@ struct filter {
     struct span path[FILTER_PARTS_MAX];
     size_t n_path;
     enum filter_type type; /* type of the selected field */
-    /* Number of selector components up to and including a map key; 0 if there is no map. */
+    /* The length of the selector's path up to and including a map key, such as 2 for Meta.version.
+     * It is 0 if the path goes through no map. */
     size_t through_key;
-    /* Number of selector components up to a list of objects that the selector descends into; 0 if
-     * there is no such list. */
+    /* The length of the selector's path up to and including a list of objects, such as 1 for
+     * Checks.Status. It is 0 if the path goes through no such list. */
     size_t through_list;
     struct span value;
     int64_t number; /* the parsed value for a NUMBER field */
@@ -577,10 +578,10 @@ static bool may_be_supplementary(struct span s)
     return s.data[0] >= 0xf0 || span_starts(s, SPAN("\\o{")) || span_starts(s, SPAN("\\N{"));
 }
 
-/* Estimates the cost of the pattern's non-ASCII ("wide") characters, and sets f->class_weight.
- * Returns false if the filter's patterns could take too long to compile: with the flag (?i), PCRE2
- * visits every character of a range, and non-ASCII ranges can be huge. The estimate is an upper
- * bound. */
+/* Estimates an upper bound on the cost of a regular expression's non-ASCII ("wide") characters, and
+ * sets f->class_weight. Returns false if the filter's patterns could take too long to compile. The
+ * danger is a huge non-ASCII range in a case-insensitive pattern, because PCRE2 visits every
+ * character of the range. */
 static bool charge_wide_characters(struct type_checker *m, struct filter *f)
 {
     enum { WIDE_RANGES_MAX = 16, WIDE_PER_STEP = 8 };

@@ -187,8 +187,8 @@ static void write_entry(struct jsonw *w, const struct consul_kv_entry *e, bool w
     jsonw_object_end(w);
 }
 
-/* Writes only the key names. Each is cut after the first separator that follows the prefix, and
- * duplicates are dropped. */
+/* Writes the key names for GET /v1/kv?keys. With ?separator=/ and the prefix "a/", the keys "a/b/c"
+ * and "a/b/d" are listed once, as "a/b/". */
 static void write_names(struct jsonw *w, const struct consul_call *c,
                         const struct consul_kv_entry *entries, size_t n)
 {

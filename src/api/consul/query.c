@@ -11,7 +11,8 @@ struct given_query {
 };
 
 #define AT(field) offsetof(struct given_query, field)
-/* Defines the decoder of a nested object, whose fields go into the same struct. */
+/* Defines a function that decodes the nested JSON object `name`. Its fields are stored in the same
+ * struct as those of the enclosing object. */
 #define NESTED(name)                                                                               \
     static bool read_##name##_object(struct reading *r, const struct jdoc *v, void *into)          \
     {                                                                                              \

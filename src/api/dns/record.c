@@ -61,8 +61,9 @@ struct span dns_zone_read_host_name(const struct lookup *l, const struct catalog
     return span_of(out, len + 1);
 }
 
-/* Stub resolvers do not follow CNAMEs, so the target's records are added: from the catalog if the
- * target is in one of our domains, and otherwise by a recursor. */
+/* Writes a CNAME record for an instance whose address is a host name. The records of that host name
+ * are added too, because stub resolvers do not follow CNAMEs. They come from the catalog if the
+ * name is in a served domain, and otherwise from a recursor. */
 void dns_zone_put_cname(struct lookup *l, const struct catalog_instance *i)
 {
     uint8_t bytes[DNS_NAME_MAX];
@@ -181,9 +182,10 @@ static struct span build_node_name(const struct lookup *l, const struct catalog_
     return build_name(l, catalog_node_name(a, text), "\4node", &a->address, out);
 }
 
-/* Builds a service's DNS name from `key`, its escaped name. Falls back to the form
- * "0a000005.addr.dc1.consul" if that DNS name would not resolve to the service: a dot in `key`
- * would be read as TAG.SERVICE, and a percent escape is not part of the service's real name. */
+/* Builds a name such as "web.service.dc1.consul" from `key`, the service's escaped name. If `key`
+ * contains a dot or a percent escape, returns the form "0a000005.addr.dc1.consul" instead. The
+ * usual name would not resolve then: "a.b" means tag a of service b, and an escape is not part of
+ * the service's real name. */
 static struct span build_service_name(const struct lookup *l, struct span key,
                                       const struct catalog_address *a, uint8_t out[TARGET_BYTES])
 {

@@ -125,7 +125,8 @@ static bool points_to_itself(const struct lookup *l, const struct catalog_instan
 /* The address that a response gives for an instance. */
 struct target {
     const struct catalog_address *address;
-    /* If the address is a host name, the instance whose record holds that name. */
+    /* The instance or node that has this address. If the address is a host name, the name is read
+     * from its stored record. */
     const struct catalog_instance *named;
 };
 
@@ -409,7 +410,9 @@ enum dns_code dns_zone_lookup_service(struct lookup *l, size_t n)
     struct span name, tag;
     split(l, n, &name, &tag, room);
     if (l->catalog != l->view->catalog && span_is(name, CATALOG_MEMBERS))
-        return DNS_SERVFAIL; /* Another region's cluster members are not known here. */
+        /* Answer SERVFAIL for the service that lists cluster members, because this region does not
+         * know another region's members. */
+        return DNS_SERVFAIL;
     const struct catalog_service *s = find_service(l, name, tag, worst);
     bool visible = s && (!l->view->may || l->view->may(l->view->context, s));
     if (l->view->regions_loading && !l->pinned && !(visible && has_instance(s, tag, worst)))
@@ -465,8 +468,8 @@ enum dns_code dns_zone_lookup_prepared_query(struct lookup *l, size_t n)
     if (here && l->view->kv && !is_protocol &&
         prepared_query_resolve(l->view->kv, name, &arena, &q))
         code = execute_query(l, &q, &scratch);
-    /* This domain may omit the label "service", so read "X.query" as tag X of a service named
-     * "query". */
+    /* No prepared query has this name. In a domain where the label "service" is optional, "X.query"
+     * can also mean tag X of a service named "query". */
     else if (l->domain->brief)
         code = is_protocol ? DNS_OK : dns_zone_lookup_service(l, n + 1);
     else /* For another region answer SERVFAIL, because its prepared queries are not known here. */

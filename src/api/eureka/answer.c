@@ -5,8 +5,9 @@
 #include "wire/json/json.h"
 #include "wire/xml/xml.h"
 
-/* A service owns a VIP address if one of its instances lists the address. The user who registered
- * that instance must also be allowed to register a service with the address as its name. */
+/* Records that a service owns a VIP address (a name by which Eureka clients look up instances). A
+ * service owns the address if one of its instances lists it, and the user who registered that
+ * instance is allowed to register a service with the address as its name. */
 struct vip_owner {
     struct span vip; /* the VIP address, escaped and lower-cased by catalog_escape_name */
     const struct catalog_service *service;
@@ -239,9 +240,9 @@ static void add_owner(struct response_writer *t, const struct catalog_instance *
 {
     uint64_t hash = hash_bytes(vip, 0);
     struct vip_owner *first = map_get(&t->owners, hash);
-    /* Skip the service if it is already listed as an owner, or may not use this VIP address.
-     * Checking the head of the list is enough, because the instances of a service are visited
-     * consecutively. */
+    /* Add nothing if the service is already an owner of this VIP address, or is not allowed to use
+     * it. A service's instances are visited one after another, so an existing entry for the service
+     * would be at the head of the list. */
     if ((first && first->service == i->service && span_equal(first->vip, vip)) ||
         !t->view->may_join(t->view->context, i, vip))
         return;
@@ -279,11 +280,12 @@ static void find_owners(struct response_writer *t)
     arena_close(&scratch);
 }
 
-/* True if instance `i` is not allowed to use the VIP address. That is so if the address belongs to
- * another service, and the user who registered `i` has no permission to register that service.
+/* True if instance `i` is not allowed to use the VIP address: the address belongs to another
+ * service, and the user who registered `i` has no permission to register that service.
  *
- * An address belongs to the service with the same name, and to its owners (see struct vip_owner).
- * Finding the owners requires reading every record, so a lookup of one application skips them. */
+ * An address belongs to the service of the same name, and also to its owners (see struct
+ * vip_owner). Finding the owners requires reading every registration. That is too costly for a
+ * request for a single application, which therefore checks only the name. */
 static bool is_foreign_vip(struct response_writer *t, const struct catalog_instance *i,
                            struct span vip)
 {
@@ -403,12 +405,13 @@ static void end_app(struct response_writer *t)
     t->open = false;
 }
 
-/* Writes a service's instances. In a delta response, the deleted instances go into an extra
- * "application" element before the live ones.
+/* Writes a service's instances. A delta response has two "application" elements for the service:
+ * first the deleted instances, then the live ones.
  *
- * A Java client that does not know the application yet copies a whole element, so the element with
- * live instances must not contain deleted ones. The npm clients identify instances by host and
- * port, so a deletion that came last could remove a new instance at the same address. */
+ * They are separate because a Java client that does not know the application yet copies the whole
+ * element, including any deleted instances. Deletions come first because the npm clients identify
+ * instances by host and port, so a later deletion could remove a new instance at the same
+ * address. */
 static void write_service(struct response_writer *t, const struct catalog_service *s)
 {
     if (t->call->op == EUREKA_DELTA && s->revision > t->view->since) {

@@ -73,7 +73,7 @@ struct eureka_info {
     struct span texts[EUREKA_TEXTS];
     enum eureka_status status; /* as reported by the client; in responses, the effective status */
     enum eureka_status overridden; /* the status override; EUREKA_UNKNOWN if there is none */
-    /* An operator overrode the status with UP after the client last reported its status. */
+    /* True if an operator has forced the status to UP since the client last reported a status. */
     bool forced_up;
     uint16_t port, secure_port;
     bool port_on, secure_on;
@@ -90,7 +90,7 @@ struct eureka_info {
 /* A parsed request. The spans point into the HTTP request or the arena. */
 struct eureka_call {
     enum eureka_op op;
-    struct span app, id; /* id is an instance ID or a VIP address */
+    struct span app, id; /* `id` is an instance ID or, in a lookup by VIP, the VIP address */
     bool json, compact;
     enum eureka_status status; /* for EUREKA_OVERRIDE: the status to set */
     int64_t dirty_ms;        /* for EUREKA_RENEW: the client's lastDirtyTimestamp; 0 if not given */
@@ -123,9 +123,9 @@ enum eureka_status eureka_reported_status(const struct catalog_instance *i, stru
  * it, as after an eviction. */
 bool eureka_get_effective_status(const struct catalog_instance *i, struct arena *arena,
                                  enum eureka_status *out);
-/* Returns false if the client's lastDirtyTimestamp shows that it has a newer registration than the
- * stored record r. Sets *check to the ID of the heartbeat check, allocated in the arena, or to an
- * empty span. */
+/* Compares the stored registration `r` with `dirty_ms`, the time at which the client last changed
+ * its data (Eureka's lastDirtyTimestamp). Returns false if the client's data is newer. Sets *check
+ * to the ID of the heartbeat check, allocated in the arena, or to an empty span. */
 bool eureka_stored_registration_is_up_to_date(const struct catalog_record *r, int64_t dirty_ms,
                                               struct arena *arena, struct span *check);
 /* Sets *out to the instance's record with the request's metadata merged in. Returns an error

@@ -287,8 +287,8 @@ static void load_times(const struct catalog_instance *i, struct eureka_info *out
     out->action = last->mod_revision == i->record->mod_revision ? "ADDED" : "MODIFIED";
 }
 
-/* Parses a copy of the record, without check results. The output therefore stays valid after the
- * store frees that version. */
+/* Copies the instance's stored record into the arena and parses it, so that *out stays valid after
+ * the store frees the original. Check results are not filled in. */
 static void read_record_copy(const struct catalog_instance *i, struct arena *arena,
                              struct catalog_record *out)
 {

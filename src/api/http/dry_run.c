@@ -22,8 +22,8 @@ bool http_wants_dry_run(const struct http_request *http, struct arena *arena)
     bool wanted = false;
     for (size_t i = 0; i < http->header_count; i++)
         note_dry_run(&wanted, http->headers[i].name, http->headers[i].value);
-    /* The query cannot be decoded past a malformed percent escape, so any "dry" in it counts as a
-     * request for a dry run. */
+    /* The query cannot be decoded beyond a malformed percent escape. To be safe, treat such a query
+     * as a request for a dry run if it contains "dry" anywhere. */
     if (http_query_each(http->query, arena, note_dry_run, &wanted) != ERR_OK)
         return wanted || memmem(http->query.data, http->query.len, "dry", 3);
     return wanted;

@@ -16,8 +16,8 @@ bool http_path_pattern_match(const struct http_path_pattern *f, struct span path
     *part = SPAN_NONE;
     if (!f->variable)
         return span_equal(path, f->before);
-    /* Most patterns start alike, so comparing the last byte of the fixed prefix rejects a path
-     * fastest. */
+    /* Compare the last byte of the pattern's fixed prefix first. Most routes begin with the same
+     * bytes, such as "/v1/", so the last one is the most likely to differ. */
     size_t last = f->before.len - 1;
     if (path.len < fixed + (f->behind.len > 0) || path.data[last] != f->before.data[last] ||
         !span_starts(path, f->before))

@@ -63,7 +63,8 @@ static void respond_error(const struct message *m, int status, int code, const c
     http_answer_set_body(m->out, status, "application/json", &b, m->arena);
 }
 
-/* Writes a success response. result is the JSON text of the result object's fields. */
+/* Writes a JSON-RPC success response. `result` is the JSON text of the result object, without its
+ * braces. */
 static void respond_result(const struct message *m, struct span result)
 {
     struct buf b;
@@ -230,8 +231,8 @@ static bool call_tool(struct message *m, struct http_request *ask)
     if (mcp_tool_call_to_rest(jdoc_get_text(m->params, "name"), arguments, m->arena, m->call, ask,
                               &why))
         return true;
-    /* Invalid arguments are a tool's error, not the protocol's, so that the model sees them and can
-     * correct its call (server/tools, "Error Handling"). */
+    /* Report invalid arguments as a failed tool result, not as a JSON-RPC error, so that the AI
+     * model sees the message and can correct its call (server/tools, "Error Handling"). */
     if (m->call->tool)
         mcp_encode_tool_result(m->call,
                                &(struct http_answer){ .status = 400, .body = span_text(why) },

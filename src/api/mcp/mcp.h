@@ -20,8 +20,8 @@ struct mcp_call {
     struct span id;   /* the JSON-RPC id, as JSON text */
     const char *tool; /* name of the called tool, or NULL */
     bool modern;      /* the client uses the newest protocol revision */
-    /* If this tool call is part of a batch, the start of the batch's response: "[" and the
-     * responses to the other messages, each followed by a comma. */
+    /* For a tool call in a JSON-RPC batch, this is the text that precedes the call's own response:
+     * "[" and the responses to the batch's other messages, each followed by a comma. */
     struct span batch;
 };
 

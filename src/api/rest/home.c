@@ -20,7 +20,9 @@ bool rest_needs_home_region(const struct rest_call *c)
      * certificates and join tokens. */
     if (c->mesh)
         return c->mesh->verb >= MESH_INIT && c->mesh->verb != MESH_ADMIT && !c->mesh->local;
-    if (c->change) /* the service registry is local to each region */
+    /* A transaction goes to the home region unless it changes the service registry, which is local
+     * to each region. */
+    if (c->change)
         return !c->change->services;
     for (size_t i = 0; i < sizeof(routes) / sizeof(*routes); i++)
         if (c->route == (int)routes[i])
@@ -89,9 +91,10 @@ static int64_t time_of_revision(const struct change_set *c, const struct kv *kv)
     return after == INT64_MAX ? before : after - 1;
 }
 
-/* Converts a rollback's target revision to a time. The caller must say which region the revision is
- * from, because forwarded writes return the home region's revisions while reads return local
- * ones. */
+/* Converts a rollback's target revision to a time, so that the request can be forwarded to the home
+ * region. Each region numbers its own revisions, and a client sees both kinds: reads return local
+ * revisions, and forwarded writes return the home region's. The client must therefore say which it
+ * means, with ?consistency=. */
 static enum err rollback_by_time(const struct rest_call *c, const struct kv *kv,
                                  struct arena *arena, struct http_request *http,
                                  const char **detail)

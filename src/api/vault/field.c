@@ -48,7 +48,7 @@ bool vault_is_empty_value(json_t *value)
         if (!vault_is_empty_value(inner))
             return false;
     }
-    /* Check the items too, because Terraform sends [""] for a list that the user omitted. */
+    /* A list of empty strings counts as empty, because Terraform sends [""] for an omitted list. */
     for (size_t i = 0; i < json_array_size(value); i++) {
         inner = json_array_get(value, i);
         if (!json_is_null(inner) && (!json_is_string(inner) || json_string_length(inner)))
@@ -371,7 +371,8 @@ static enum err add_query_param(void *context, struct span name, struct span val
 json_t *vault_parse_params(const struct http_request *http, enum vault_method method,
                            const struct vault_route *route, struct arena *arena, const char **why)
 {
-    char unused[JSONR_WHY_MAX]; /* never shown, because the message could quote a secret */
+    /* The parser's error message is never shown, because it could quote a secret. */
+    char unused[JSONR_WHY_MAX];
     struct span text = http_trim(http->body);
     struct query q = { route->fields, NULL };
     bool exact = route->fields[0] == '*' || route->op == VAULT_DATA;
@@ -383,7 +384,8 @@ json_t *vault_parse_params(const struct http_request *http, enum vault_method me
     } else if (text.len) {
         e = (exact ? jsonr_read_lossless : jsonr_read)(text, &q.out, unused);
     }
-    if (e == ERR_OK && (!q.out || json_is_null(q.out))) /* `vault write -f` sends null */
+    /* Treat the body `null`, which `vault write -f` sends, as an empty object. */
+    if (e == ERR_OK && (!q.out || json_is_null(q.out)))
         return json_object();
     if (e == ERR_OK && json_is_object(q.out))
         return q.out;

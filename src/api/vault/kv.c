@@ -188,7 +188,8 @@ static void write_versions(struct jsonw *w, const struct secret *s, struct arena
     jsonw_object_end(w);
 }
 
-/* Returns the key structure of a value down to `depth`. Values and deeper objects become null. */
+/* Returns a copy of a JSON object that keeps only its keys, down to `depth` levels. All other
+ * values, and objects nested more deeply, are replaced by null. */
 static json_t *keys_of(json_t *value, int64_t depth)
 {
     const char *name;

@@ -44,8 +44,8 @@ void xds_list_cluster_names(struct xds_builder *m, struct xds_list *out)
         xds_list_append(m->arena, out, SPAN(XDS_OUTSIDE));
     for (size_t i = 0; i < m->client->n_upstreams; i++) {
         const struct xds_service *v = xds_lookup_service(m, m->client->upstreams[i].name, true);
-        /* Always list the cluster for the whole service, so that its requests in flight survive a
-         * change of routes. */
+        /* Always list the Envoy cluster for the whole service, even if no route uses it. Otherwise
+         * a change of routes could remove it while it has requests in flight. */
         xds_list_append(m->arena, out, mesh_format_name("", v->name, m->arena));
         for (size_t r = 0; r < v->traffic.n_routes; r++) {
             const struct mesh_route *route = &v->traffic.routes[r];

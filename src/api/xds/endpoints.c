@@ -91,8 +91,8 @@ static void keep_healthy(struct selection *c)
 }
 
 /* Returns an endpoint's load balancing weight. If too few instances in the client's zone are
- * healthy, that zone should get only `home_percent` of the calls. gRPC cannot split calls between
- * xDS priorities, so the weights are scaled to produce that split. */
+ * healthy, that zone should get only `home_percent` of the calls. xDS priorities are meant for
+ * this, but gRPC cannot split calls between priorities, so the weights are scaled instead. */
 static uint64_t weight_of(const struct selection *c, const struct xds_instance *i)
 {
     bool home = in_client_zone(c, i), spills = c->home_percent && c->home_percent < 100;

@@ -13,9 +13,10 @@ enum {
     XDS_CALLERS_MAX = 64, /* maximum number of lines in a sidecar's report of its callers */
 };
 
-/* The first four types are listed in the order in which updates must be sent (make before break).
- * XDS_CALLERS is a confman extension: a sidecar's report of its callers, sent as resource names of
- * the form "RESULT COUNT CALLER METHOD PATH". */
+/* The xDS resource types. The first four are in the order in which updates must be sent, so that no
+ * traffic is dropped ("make before break"). XDS_CALLERS is a confman extension with which a sidecar
+ * reports who calls its service. Each line of that report is sent as a resource name of the form
+ * "RESULT COUNT CALLER METHOD PATH". */
 enum xds_type {
     XDS_CLUSTER,
     XDS_ENDPOINTS,
@@ -38,8 +39,8 @@ struct xds_request {
     enum xds_type type; /* the requested resource type; XDS_TYPES if it is unknown */
     struct span node, nonce;
     struct xds_list names; /* in delta mode, the names to subscribe to */
-    /* Only in delta mode: the names to unsubscribe from, and the client's initial (name, version)
-     * entries. */
+    /* These are used only in delta xDS. `dropped` has the names to unsubscribe from, and `initial`
+     * the name and version of each resource that the client already has. */
     struct xds_list dropped, initial;
     bool rejects;
     struct span reason;
@@ -54,7 +55,7 @@ struct span xds_encode_request(const struct xds_request *r, struct arena *a);
 struct xds_response {
     enum xds_type type;
     struct span version, nonce;
-    struct xds_list resources; /* each a google.protobuf.Any */
+    struct xds_list resources; /* each item is an encoded google.protobuf.Any */
 };
 /* Decodes a state-of-the-world DiscoveryResponse. Delta responses are not supported. */
 bool xds_decode_response(struct span message, struct arena *arena, struct xds_response *out);

@@ -125,7 +125,8 @@ static struct span policies(struct xds_builder *m, const struct mesh_rules *rule
     return LIST(all);
 }
 
-/* Loads the rules of the client's own service. Returns false if the client may not read them. */
+/* Loads the rules on who may call the xDS client's own service. Returns false if the client is not
+ * allowed to read them. */
 static bool load_rules(struct xds_builder *m, struct mesh_caller_rules *out,
                        struct xds_source sources[MESH_LISTS])
 {

@@ -55,7 +55,7 @@ struct xds_session_resource *xds_find_or_add_resource(struct xds_session *s, enu
     return e ? e : xds_tree_insert_by_name(&w->entries, name, sizeof(*e), s->xds->alloc);
 }
 
-/* Removes the entries that the client neither wants nor has. */
+/* Forgets the resources that the client neither subscribes to nor has a copy of. */
 void xds_prune_unused_resources(struct xds_session *s, enum xds_type type)
 {
     struct xds_watch *w = &s->watches[type];
@@ -196,7 +196,9 @@ static const char *handle_request(struct xds_session *s, const struct xds_reques
     s->known = true;
     if (r->type == XDS_CALLERS)
         save_callers(s, &r->names);
-    if (why || r->type >= XDS_SECRET) /* In xDS, a type that is not served gets no response. */
+    /* Send no response for a resource type that this server does not serve, as the xDS protocol
+     * expects. */
+    if (why || r->type >= XDS_SECRET)
         return why;
     struct xds_watch *w = &s->watches[r->type];
     bool current = span_is(r->nonce, w->nonce);

@@ -209,8 +209,8 @@ static bool is_resolving(struct xds_builder *m, const struct xds_session_resourc
            xds_lookup_service(m, t.name, true)->resolving;
 }
 
-/* True if the entry should be skipped. Endpoints are rebuilt only when their service has changed,
- * and those that do not fit wait for the next response. */
+/* True if this service's endpoints are left out of the current response. Either the service has not
+ * changed since they were last sent, or the response is full and they go into the next one. */
 static bool skip_endpoints(struct xds_watch *w, const struct xds_session_resource *e,
                            const struct response *r)
 {
@@ -260,8 +260,8 @@ static bool is_acknowledged(const struct xds_watch *w)
     return !w->asked || (!w->dirty && !w->in_flight);
 }
 
-/* True if the client has rejected a resource of this type. It then still uses the previous version
- * of that listener or route. */
+/* True if the client has rejected (NACKed) any listener or route of this type, and so still uses an
+ * earlier version of it. */
 static bool has_rejected(const struct xds_watch *w)
 {
     struct xds_session_resource *e;

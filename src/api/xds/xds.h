@@ -64,8 +64,7 @@ void xds_close(struct xds *x); /* close all sessions first */
  * false if no client uses the service. */
 bool xds_invalidate_service(struct xds *x, struct mesh_name name, bool config);
 void xds_invalidate_all(struct xds *x);
-void xds_invalidate_resolved_host_names(
-    struct xds *x); /* Makes services with host names resolve them again. */
+void xds_invalidate_resolved_host_names(struct xds *x);
 /* Makes all sessions re-evaluate their clients' permissions. */
 void xds_invalidate_permissions(struct xds *x);
 

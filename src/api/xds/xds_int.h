@@ -37,7 +37,7 @@ struct xds_instance {
     uint16_t subsets; /* bitmap of the traffic subsets that the instance belongs to */
     bool healthy;
     struct span zone;
-    uint64_t record; /* hash of the record, to avoid parsing it again if unchanged */
+    uint64_t record; /* hash of the registration, to skip parsing it again if it is unchanged */
     int64_t modified;
 };
 
@@ -47,7 +47,7 @@ struct xds_service {
     size_t users;
     bool stale, config_stale;
     uint64_t version; /* incremented on every change */
-    uint64_t shape;   /* incremented on changes that affect more than endpoints */
+    uint64_t shape;   /* incremented when clusters, listeners or routes may change too */
     struct arena config_memory, memory;
     struct mesh_traffic traffic;
     struct xds_source source;
@@ -64,8 +64,8 @@ struct xds {
     struct alloc *alloc;
     struct tree services;
     struct arena scratch;
-    /* Change counters. `touches` counts invalidations of any kind, and `epoch` only those of
-     * permissions. `facts` is the value of xds_status_change_counter. */
+    /* Change counters. `touches` rises with every invalidation, and `epoch` only when permissions
+     * change. `facts` is the counter that xds_status_change_counter returns. */
     uint64_t touches, epoch, facts;
 };
 
@@ -80,7 +80,7 @@ struct xds_service_reference {
     uint64_t version, shape; /* the service's change counters as last seen by this session */
     bool permitted, permitted_rules;
     uint8_t types; /* one bit per resource type that was built from the service */
-    /* True if the client calls this service, rather than only being an instance of it. */
+    /* True if the client sends requests to this service. False if it is only an instance of it. */
     bool calls;
 };
 
@@ -169,12 +169,11 @@ struct span xds_build_endpoints(struct xds_builder *m, struct span name);
 struct span xds_build_listener(struct xds_builder *m, struct span name);
 struct span xds_build_routes(struct xds_builder *m, struct span name);
 
-/* Encodes those destinations of the route that currently get traffic, as the fields of a
- * WeightedCluster message. */
+/* Encodes the fields of a WeightedCluster message, with one entry for each destination of the route
+ * that currently gets traffic. */
 struct span xds_encode_weighted_clusters(struct xds_builder *m, const struct xds_service *v,
                                          const struct mesh_route *route, bool tcp);
-struct span xds_encode_string_matcher(struct arena *a,
-                                      struct span pattern); /* encodes a StringMatcher */
+struct span xds_encode_string_matcher(struct arena *a, struct span pattern);
 struct span xds_encode_dns_cache_config(struct arena *a);
 /* Encodes the metadata that marks an endpoint without mutual TLS. */
 struct span xds_encode_non_mtls_endpoint_metadata(struct arena *a);

@@ -66,8 +66,8 @@ int cli_run_can_i_command(const struct options *o, struct arena *arena);
 int cli_grant(const struct options *o, struct arena *arena); /* `role grant` and `role revoke` */
 /* Names the regions that did not answer a request about conflicts. */
 void region_warn_unreachable(const json_t *answer);
-/* Prints the conflicts that would be lost if a region were lost. `exposure` is the response of
- * `region what-if-lost`. */
+/* Prints the stored write conflicts that would disappear if a region failed permanently. `exposure`
+ * is the server's response to `region what-if-lost`. */
 int cli_print_conflicts_lost_with_region(const struct options *o, const json_t *exposure);
 int region_restore_all_conflicts(const struct options *o, struct arena *arena);
 int region_discard_all_conflicts(const struct options *o, struct arena *arena);

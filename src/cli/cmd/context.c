@@ -194,8 +194,8 @@ static int check_globals(const struct options *o)
 
 typedef int context_edit(const struct options *o, struct contexts *all, struct arena *arena);
 
-/* Edits the contexts file. The edit is first tried without the lock, so that a failed or empty edit
- * creates no file. */
+/* Applies `edit` to the contexts file. It first tries the edit in memory without taking the lock,
+ * so that an edit that fails or changes nothing creates no file. */
 static int change(const struct options *o, context_edit *edit, struct arena *arena)
 {
     int status = check_globals(o);

@@ -25,7 +25,8 @@ static void explain_empty_diff(const struct options *o, const char *name)
         cli_report_no_history(o, EXIT_DONE, name);
 }
 
-/* `flag diff` shares this handler; its arguments start with the verb. */
+/* Runs `confman diff KEY` and `confman flag diff NAME`. In the latter, args[0] is "diff", so the
+ * name is in args[1]. */
 int run_diff(const struct options *o, struct arena *arena)
 {
     int first = o->of == &flag_command;

@@ -325,8 +325,9 @@ static int restore_backup(const struct init *x)
     if (verified != EXIT_DONE && verified != EXIT_REFUSED)
         return report_log(x, "the backup cannot be opened with this seal. If the key was replaced "
                              "since, add --set seal-key-file-previous=OLD_FILE");
-    /* Read the log of `snapshot verify` and delete it before running `snapshot restore`. Both
-     * commands report the same problems, which would otherwise be printed twice. */
+    /* Save the log of `snapshot verify` in memory, and delete the file before `snapshot restore`
+     * writes to it. Both commands report the same problems, which would otherwise be printed
+     * twice. */
     const char *log = setup_file_path(s, "setup.log");
     struct buf verify_log;
     buf_open(&verify_log, &cli_heap);

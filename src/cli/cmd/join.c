@@ -212,8 +212,9 @@ static const char *list_members(const struct join *j, const char *field)
     return arena_take_text(j->arena, &b);
 }
 
-/* Checks this member's seal settings against the cluster's seal. That is possible only after
- * admission, because the cluster's description of its seal includes the encrypted key. */
+/* Checks that this member's seal settings fit the cluster's seal. This cannot be done before the
+ * cluster has admitted the member, because only then does it send its seal configuration, which
+ * includes the encrypted key. */
 static int check_own_seal(const struct join *j)
 {
     struct span seal = jsonr_get_text(j->answer, "seal");

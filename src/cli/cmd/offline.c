@@ -5,8 +5,8 @@
 #include "cli/cmd/cmd.h"
 #include "cli/message.h"
 
-/* The global options for which `import etcd` has an equivalent --source-NAME, used to connect to
- * the source etcd. */
+/* The global options that have a counterpart in `import etcd` for connecting to the source etcd.
+ * For example, --cacert corresponds to --source-cacert. */
 static const char source_options[] =
     "cacert cert key insecure-skip-tls-verify user password-file token timeout";
 

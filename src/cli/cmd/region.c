@@ -189,8 +189,8 @@ static void print_route(const json_t *a)
 
 static const struct verb {
     const char *name, *method;
-    /* `behind` is appended to the URL path after the first argument; it is NULL if that argument is
-     * not part of the path. */
+    /* The URL path is `path`, then the verb's first argument, then `behind`. If `behind` is NULL,
+     * the argument is not part of the path. */
     const char *path, *behind;
     int args_min, args_max;
     const char *members[2]; /* names of the body fields or query parameters for the arguments */

@@ -72,9 +72,10 @@ void region_warn_unreachable(const json_t *answer)
     }
 }
 
-/* Appends the conflicts that `matches` accepts for the named region to the array `found`, oldest
- * first and without their values. `scope` is "*" for all regions, or NULL for the called one.
- * Sets *incomplete if some region did not answer. */
+/* Fetches conflicts and appends them to the array `found`, oldest first and without their values.
+ * Only those are kept for which `matches` returns true, given the region named on the command line.
+ * `scope` is "*" to ask all regions, or NULL for only the connected region. Sets *incomplete if
+ * some region did not answer. */
 static int fetch_conflicts(const struct options *o, const char *scope,
                            bool (*matches)(const json_t *, const char *), json_t *found,
                            bool *incomplete)
@@ -155,8 +156,9 @@ static int resolve_conflict(const struct options *o, const json_t *c, bool resto
     return status;
 }
 
-/* Restores one write that was set aside for review. Later writes to the same key share the outcome
- * of the first: they overwrite it if it was restored, and otherwise stay set aside. */
+/* Restores one write that was set aside for manual review. If one key has several such writes, the
+ * first decides for the rest. If it was restored, the later ones overwrite it in turn. If it was
+ * not, they are not restored either. */
 static bool restore_write(const struct options *o, const json_t *c, json_t *outcomes,
                           bool *incomplete)
 {
@@ -210,8 +212,10 @@ static void order_deletions_last(json_t *conflicts)
     json_decref(deletions);
 }
 
-/* Restoring a secret's removal would erase the versions in its later conflicts. Marks such removals
- * as "recreated" and moves them to the end, to be discarded once the later writes are restored. */
+/* Handles secrets that were removed and then written again. Restoring the removal would erase the
+ * secret's versions that the later conflicts hold. Each such removal is therefore marked
+ * "recreated" and moved to the end of the list, where it is discarded after the later writes are
+ * restored. */
 static void defer_removals_of_recreated_secrets(json_t *conflicts)
 {
     json_t *written = json_object();
@@ -245,8 +249,9 @@ static void move_to_front(json_t *conflicts, const char *prefix, bool exact)
     }
 }
 
-/* The list of all regions hides a conflict while its key has the lost value. Adds such conflicts
- * from the called region's own list, or they would reappear when the key changes. */
+/* Adds the conflicts that only the connected region's own list shows. The combined list of all
+ * regions hides a conflict while its key's current value equals the losing value. If such a
+ * conflict were not resolved now, it would reappear when the key changes. */
 static int add_hidden_conflicts(const struct options *o, json_t *found, bool *incomplete)
 {
     json_t *local = json_array(), *ids = json_object();

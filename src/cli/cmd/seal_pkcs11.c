@@ -11,8 +11,9 @@
 
 enum { PIN_MAX = 256, LABEL_MAX = 1024 };
 
-/* Wraps or unwraps a key; returns NULL or an error message. The wrapped form, before base64
- * encoding, is the length-prefixed label followed by the module's output. */
+/* Encrypts (wraps) or decrypts (unwraps) a key with the HSM. Returns NULL or an error message.
+ * Before base64 encoding, a wrapped key is the length-prefixed label of the HSM key, followed by
+ * the ciphertext. */
 static const char *wrap_or_unwrap(struct pkcs11 *p, bool unwraps, struct span in, struct buf *out,
                                   struct arena *arena)
 {

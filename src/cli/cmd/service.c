@@ -55,7 +55,8 @@ static int register_body(const struct options *o, struct jsonw *w)
         jsonw_name(w, "tags");
         cli_words(w, option_text_if_declared(o, "tags"));
     }
-    jsonw_name(w, "ttl_s"); /* 0 unless --ttl is given, because this command sends no heartbeats */
+    /* Without --ttl, send 0 (no TTL check), because this command sends no heartbeats. */
+    jsonw_name(w, "ttl_s");
     jsonw_number(w, option_number(o, "ttl"));
     return metadata(o, w);
 }

@@ -367,8 +367,8 @@ static int read_own_settings(struct setup *s)
             return EXIT_USAGE;
         warn_of_unmanaged_tls(s, name, value);
         setup_set_setting(s, name, value);
-        /* seal-key-file-previous alone does not configure a seal; it only supplements the member's
-         * current key. */
+        /* Any seal-* setting means that the user has configured a seal. The exception is
+         * seal-key-file-previous, which only names an older key to try besides the current one. */
         if (value[0] && strncmp(name, "seal-", 5) == 0 &&
             strcmp(name, "seal-key-file-previous") != 0)
             s->own_seal = true;
@@ -404,9 +404,9 @@ static int try_listeners(const struct setup *s, const struct setting *one, struc
     return EXIT_DONE;
 }
 
-/* Checks that the member listens on the port that it advertises in the CLI context, in join tokens
- * and to other members. With --bind a mismatch is only a warning, because NAT may forward one port
- * to the other. */
+/* Checks that the member will listen on the port that it advertises to clients and to other
+ * members. With --bind a mismatch is only a warning, because NAT may forward the advertised port to
+ * the bound one. */
 static int check_advertised_port(const struct setup *s, const struct setting *one, int64_t port)
 {
     char *rest = arena_format(s->arena, "%s", one->value);
@@ -612,10 +612,10 @@ static void note_entry(void *context, const char *name)
                              space_separated_list_contains(". .. lost+found " MARKER_FILE, name));
 }
 
-/* Fails if the directory is not empty, unless its files were left by an interrupted setup. An
- * interrupted setup is recognized by two files: the marker file "unfinished", and the pending
- * settings file, which is written first and removed last. The marker alone is not enough, because
- * it remains even after a failed join has cleaned up. */
+/* Fails if the directory is not empty, unless its files were left by an interrupted setup. That is
+ * recognized by two files: the marker file "unfinished", and the pending settings file, which is
+ * written first and removed last. The marker alone would not prove that the other files are ours,
+ * because a failed join leaves it behind when it cleans up. */
 static int check_unused(const struct setup *s)
 {
     struct contents c = { 0 };
@@ -754,9 +754,9 @@ static const char *choose_context_name(const struct setup *s, const struct conte
     }
 }
 
-/* Only the local member is stored as the context's endpoint. The other members go into `members`,
- * because that list is refreshed at each login and checked against the cluster ID, whereas
- * endpoints are not. */
+/* Stores the CLI context for the new member. Only the local member becomes the context's endpoint.
+ * The other members go into the context's member list, which is safer: unlike endpoints, it is
+ * refreshed at each login and checked against the cluster ID. */
 void setup_store_cli_context(struct setup *s, const char *members, const char *cluster,
                              const char *password_file)
 {
@@ -770,9 +770,9 @@ void setup_store_cli_context(struct setup *s, const char *members, const char *c
     bool good = contexts_open(&all, true, s->arena) == EXIT_DONE;
     if (good) {
         one.name = choose_context_name(s, &all, one.cacert);
-        /* Make the new context current if no context is. Also do so if the current context uses
-         * this directory's CA file, because it then belongs to a member that this setup has
-         * replaced. */
+        /* Switch to the new context if there is no current context. Also switch if the current
+         * context uses this directory's CA file, because it then belongs to an earlier member that
+         * this setup has replaced. */
         const char *current = json_string_value(json_object_get(all.root, "current"));
         if (!current ||
             span_is(jsonr_get_text(json_object_get(all.all, current), "cacert"), one.cacert))

@@ -70,8 +70,9 @@ extern const struct cli_option opt_root_password_file;
 
 /* ---- init.c ---- */
 
-/* Creates the data of a new region's first member: authentication is on, and there is no CA.
- * seal_config is the text of `confman seal export`, or empty for a key file. */
+/* Creates the data directory for the first member of a new region, with authentication enabled and
+ * no CA. `seal_config` is the output of `confman seal export`, or empty if the seal uses a key
+ * file. */
 int setup_create_data_for_new_region(const struct setup *s, struct span seal_config);
 
 /* ---- ca.c: request bodies that init also sends ---- */

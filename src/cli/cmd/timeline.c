@@ -114,7 +114,7 @@ static void add_undo(struct table *t, const json_t *undo)
     table_end_row(t, NULL);
 }
 
-/* For an event with too many changes to list their keys. */
+/* Adds a row that says how to undo an event which changed too many keys to list them. */
 static void add_undo_advice(struct table *t, const json_t *e)
 {
     const char *kind = jsonr_get_string(json_array_get(json_object_get(e, "changes"), 0), "kind");

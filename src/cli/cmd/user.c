@@ -68,9 +68,10 @@ static int user_add(const struct options *o, struct arena *arena)
     return auth_call_send_and_print(c, "/etcdserverpb.Auth/UserAdd", "the user is added");
 }
 
-/* Returns the length of the longest existing user name with which NAME[:PASSWORD] starts, or 0. A
- * name can itself contain colons, as in "service:ci". It searches the list of all users, because
- * requesting each candidate by name could put the password in a URL. */
+/* Finds where the user name ends in an argument of the form NAME[:PASSWORD], given that a name may
+ * itself contain colons, as in "service:ci". Returns the length of the longest existing name that
+ * fits, or 0. It fetches the list of all users, because requesting each candidate by name could put
+ * the password in a URL. */
 static size_t existing_name_length(const struct options *o, struct span text)
 {
     struct buf path;

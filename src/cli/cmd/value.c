@@ -13,7 +13,7 @@ static const struct verb {
     /* `policies` lists the merge policies that support the verb, separated by spaces and with a
      * space at each end. */
     const char *name, *policies;
-    const char *member, *second; /* names of the operation's JSON fields */
+    const char *member, *second; /* the JSON fields of the request that hold the verb's operands */
     enum { READS, NUMBER, NEGATIVE, TEXTS, JSON } takes;
 } verbs[] = {
     { "get", " counter bounded-counter set siblings max min ", NULL, NULL, READS },

@@ -63,9 +63,9 @@ static enum outcome_of_write write_object(struct run *r, struct planned_change *
         cli_error(EXIT_REFUSED, "%s was changed by someone else", label_of(r, c));
         return WRITE_REFUSED;
     }
-    /* Undo the creation of a Vault policy by deleting its store key directly. Vault's delete route
-     * is not an exact undo: it saves the deleted policy's restrictions so that they stay in force,
-     * and overwrites any that were saved from an earlier policy of that name. */
+    /* To undo the creation of a Vault policy, delete its key in the store directly. Vault's delete
+     * route has side effects: it saves the deleted policy's restrictions so that they stay in
+     * force, and so overwrites any that were saved from an earlier policy of that name. */
     if (undo && c->kind == KIND(POLICY) && !to.len) {
         int deleted = directory_delete_raw_key(r, c->kind, c->name);
         c->written = deleted != EXIT_DONE;
@@ -145,7 +145,7 @@ static enum outcome_of_write write_transaction(struct run *r, struct step step, 
         step.changes[i]->written = false;
     for (uint32_t i = 0; status == EXIT_DONE && !undo && items && i < items->n; i++)
         note_written(step, &items->items[i], &r->scratch);
-    /* Print no error, because the caller retries the step in two halves. */
+    /* Print no error if the caller will split this step in two and retry each half. */
     if (undo ? step.n > 1 : directory_plan_step_may_be_too_large(r, step))
         return outcome;
     if (undo && status == EXIT_REFUSED && repeats_refusal(r))
@@ -179,8 +179,9 @@ static bool read_again(struct run *r, const struct planned_change *c, struct obj
     return false;
 }
 
-/* Reads a step's objects to learn the outcome of a request that got no definite response. Returns
- * true only if the step was certainly applied; otherwise it could still take effect later. */
+/* Finds out whether a step was applied after its request ended without a definite result, as in a
+ * timeout, by reading the step's objects. Returns true only if the step was certainly applied.
+ * After false, the request could still take effect later. */
 static bool recover_step(struct run *r, struct step step)
 {
     bool applied = true;
@@ -190,9 +191,9 @@ static bool recover_step(struct run *r, struct step step)
         if (!read_again(r, c, &now))
             return false;
         if (span_equal(now.value, value_of(c->before))) {
-            /* This object still has its old value, so the transaction was not applied. If objects
-             * checked before it had their new values, another client must have written them. Mark
-             * those as not written, so that they are not undone. */
+            /* This object still has its old value, so our atomic transaction was not applied. Any
+             * earlier object that has its new value must have been written by another client. Mark
+             * those objects as not written by us, so that they are not undone. */
             while (i-- > 0)
                 step.changes[i]->written = false;
             return false;
@@ -247,9 +248,10 @@ static bool undo_step(struct run *r, struct step step)
            undo_step(r, (struct step){ step.changes, half });
 }
 
-/* Undoes the applied steps in reverse order, in two passes. The first restores objects that are
- * written one by one, such as schemas, guards and quotas. The second undoes the transactions, whose
- * old values may be valid only once those objects are restored. */
+/* Undoes the applied steps in reverse order, in two passes. The first pass restores the objects
+ * that /v1/txn does not support, such as schemas, guards and quotas. The second undoes the
+ * transactions. They come last because their old values may be valid only under the old schemas,
+ * guards and quotas. */
 static bool undo_steps(struct run *r)
 {
     bool answers = true;
@@ -360,8 +362,7 @@ static int write_all(struct run *r)
         if (outcome == WRITE_DONE)
             i++;
         else if (directory_plan_step_may_be_too_large(r, r->steps.items[i]))
-            directory_split_plan_step_in_two(r,
-                                             i); /* Earlier steps have made this one too large. */
+            directory_split_plan_step_in_two(r, i);
         else
             return undo(r, i, outcome);
     }
@@ -440,9 +441,9 @@ static const char *find_plan_mismatch(struct run *r, const struct jdoc *saved)
     return NULL;
 }
 
-/* Returns an error if the changes now affect an environment that the saved plan does not list, such
- * as a new child environment outside the directory. Skips a plan made by a read-only user, because
- * it lists no environments. */
+/* Returns an error message if the changes now affect an environment that the saved plan does not
+ * list, such as a new child environment. A plan saved by a read-only user lists no environments at
+ * all, and always passes. */
 static const char *find_new_reach(struct run *r, const struct jdoc *saved)
 {
     const struct jdoc *listed = jdoc_get_typed(saved, "reaches", JDOC_ARRAY);

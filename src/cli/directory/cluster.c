@@ -312,7 +312,8 @@ static int add_role(struct run *r, const struct jdoc *role, struct directory_obj
     struct directory_error defect = { 0 };
     struct arena arena;
     int status = EXIT_DONE;
-    if (span_is(x.name, "root")) /* The role root has no settings to manage. */
+    /* Skip the built-in role root, which has no permissions that a directory could manage. */
+    if (span_is(x.name, "root"))
         return EXIT_DONE;
     arena_open(&arena, &cli_heap);
     const struct jdoc *value = directory_parse_json(

@@ -27,7 +27,8 @@ struct object {
     const struct kind *kind;
     struct span name;  /* ENVIRONMENT/KEY for a config or flag */
     struct span value; /* JSON in a normal form, so that equal values have equal texts */
-    /* 0 for an unversioned kind, and until directory_fetch_object_version is called */
+    /* The object's version. It is 0 until directory_fetch_object_version is called, and always 0
+     * for a kind of object that has no versions. */
     int64_t version;
     int64_t revision;
     const struct source_file *file; /* NULL if the object was read from the cluster */
@@ -68,7 +69,8 @@ struct kind {
     const char *section; /* the field of a YAML file that holds objects of this kind */
     const char *noun;
     enum kind_scope scope;
-    /* When this kind's writes and deletions run, relative to other kinds. */
+    /* The phases of an apply in which objects of this kind are written and deleted. A lower phase
+     * runs first. */
     int set_phase, delete_phase;
     /* The kind's name in /v1/txn; NULL if each object needs its own request. */
     const char *txn_kind;
@@ -114,7 +116,8 @@ extern const struct kind directory_kinds[KIND_COUNT];
 /* An environment that a change affects, and optionally one guard that applies there. */
 struct reach {
     struct span environment, guard;
-    bool guarded, hidden, rollout; /* hidden: the caller is not allowed to see the guard's name */
+    /* `hidden` is true if the caller is not allowed to see the guard's name. */
+    bool guarded, hidden, rollout;
     int64_t approvals;
 };
 struct reaches {
@@ -128,7 +131,8 @@ struct planned_change {
     struct object *before, *after; /* `before` is NULL for a creation, `after` for a deletion */
     size_t lookups;     /* number of keys that the server reads to resolve the value's references */
     bool needs_earlier; /* the new value may be valid only after another change is applied */
-    bool entangled;     /* another change of the plan can affect the same value as this one */
+    /* True if this change and another change in the plan can both affect the same value. */
+    bool entangled;
     /* State for ordering the changes (order.c): */
     struct watch *watches;
     size_t failed_in_pass;
@@ -163,11 +167,13 @@ struct run {
     struct arena scratch; /* temporary memory for one response or one validation */
     size_t errors;
     VEC(const char *) warnings;
-    struct span messages; /* the lines on standard error that explain a refused plan */
+    /* The text printed on standard error to explain why the plan was refused. */
+    struct span messages;
 
     struct directory_objects desired, current;
     struct directory_objects owned_names, owned_prefixes;
-    /* The cluster's environments, if references need them and the caller can list them all. */
+    /* All environments of the cluster. They are loaded only if they are needed to resolve
+     * references, and only if the caller is allowed to list them all. */
     struct directory_objects environments;
     bool knows_environments;
     /* Objects outside the directory that its objects refer to. One that does not exist has an empty
@@ -177,7 +183,8 @@ struct run {
         schemas; /* All of the cluster's schemas; read only if the apply has several steps. */
     /* The directory's objects (owned or defined by it) that an active rollout is changing. */
     VEC(struct object_in_rollout) rolling;
-    /* The path of an empty file, field or folder in the directory, or NULL. */
+    /* The path of a file, field or folder in the directory that is empty, or NULL. It may be empty
+     * by accident, so a plan with deletions is then refused. */
     const char *empty_path;
 
     struct client *client;
@@ -237,7 +244,8 @@ const char *directory_object_url_path(const struct kind *kind, struct span name,
 struct span directory_build_put_body(const struct kind *kind, struct span value,
                                      struct arena *arena);
 struct rest_call;
-/* Parses a PUT as the server would. Returns NULL and sets the defect if it is invalid. */
+/* Validates a PUT request locally, with the server's own parser. If it is invalid, returns NULL and
+ * sets *defect. */
 const struct rest_call *directory_parse_put_request(const char *path, struct span body,
                                                     struct arena *arena,
                                                     struct directory_error *defect);
@@ -311,7 +319,8 @@ struct directory_error directory_find_schema_violation(struct object *schema,
  * prefix that ends in a slash, or the empty name. */
 bool directory_key_prefix_can_have_schema(struct span key, size_t len);
 void directory_fetch_schemas(struct run *r); /* fills r->schemas */
-/* Returns a bit for each schema that the config violates, before or after the apply. */
+/* Returns a bit mask with one bit for each schema that the config violates. `after` selects the
+ * schemas as they will be after the apply, instead of the current ones. */
 uint32_t directory_get_mask_of_violated_schemas(struct run *r, struct span key,
                                                 const struct kv_put *config, bool after,
                                                 struct arena *arena);
@@ -360,9 +369,9 @@ void directory_split_plan_step_in_two(struct run *r, size_t i);
 
 /* ---- parents.c ---- */
 
-/* Refuses a plan that deletes an environment from which another one still inherits afterwards. The
- * server's dry run cannot decide this, because it sees only one step, and an earlier step may
- * delete the child. */
+/* Refuses a plan that deletes an environment while another environment still has it as its parent.
+ * The server's dry run cannot check this, because it sees one step at a time, and so does not know
+ * whether an earlier step deletes the child. */
 int directory_refuse_deleting_parent_env(struct run *r);
 /* True if the change declares an environment that others already use as their parent. Undoing it
  * then requires a forced deletion. */
@@ -387,12 +396,14 @@ bool directory_objects_differ(const struct run *r, const struct object *stored,
 void directory_compute_changes(struct run *r);
 /* Loads the directory, reads the cluster, validates, and divides the changes into steps. */
 int directory_build_plan(struct run *r);
-/* Sends a dry run of each step. With as_draft, guards do not require approvals or a rollout. */
+/* Has the server check each step of the plan with a dry run. If `as_draft` is set, guards that
+ * require approvals or a rollout do not fail the check. */
 int directory_dry_run_plan_steps(struct run *r, bool as_draft);
 /* Returns why the changes cannot be one draft or one rollout, or NULL. */
 const char *directory_explain_why_draft_is_impossible(struct run *r, bool rollout);
-/* Like directory_explain_why_draft_is_impossible, for changes that a guard has refused, but adds
- * advice. For a rollout, it also sends a dry run to the server. */
+/* Call this after a guard has demanded a draft or a rollout. If the changes cannot form one,
+ * returns the reason and what the user can do instead; otherwise returns NULL. For a rollout, it
+ * sends a dry run to the server. */
 const char *directory_advise_if_draft_impossible(struct run *r, bool rollout);
 /* If the step exceeded a quota, prints what the step writes, because the server's error does not
  * include that. */
@@ -413,4 +424,5 @@ void directory_print_plan_text(struct run *r, bool valid);
 void directory_print_plan_markdown(struct run *r, bool valid);
 /* Prints the errors of an invalid directory, for which there is no plan. */
 void directory_print_errors(struct run *r);
-void directory_write_plan_json(struct run *r, bool valid, struct jsonw *w); /* the plan's fields */
+/* Writes the plan as fields of the JSON object that is open in `w`. */
+void directory_write_plan_json(struct run *r, bool valid, struct jsonw *w);

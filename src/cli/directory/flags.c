@@ -12,7 +12,7 @@ struct view {
     struct arena *arena;
     bool after;
     bool uncertain; /* the last search needed an object that could not be read */
-    int steps;      /* remaining budget for the search for a cycle */
+    int steps;      /* steps that the search for a cycle of prerequisites may still take */
 };
 
 /* What a flag depends on: a shared rule, or a variant of a prerequisite flag. */
@@ -84,9 +84,9 @@ static bool has_target(struct view *v, struct span at, struct target t)
     return false;
 }
 
-/* True if the shared rule or prerequisite `t` is available to a flag in the environment `at`. It
- * also counts as available if `at` lacks it but every child environment has it, because a child
- * evaluates an inherited flag with its own rules and flags. */
+/* True if `t`, a shared rule or prerequisite flag, exists for a flag in the environment `at`. That
+ * is also so if `at` lacks it but all of its child environments have it, because a child evaluates
+ * an inherited flag with the child's own rules and flags. */
 static bool is_provided(struct view *v, struct span at, struct target t, int depth)
 {
     const struct directory_objects *lists[] = { &v->run->desired, &v->run->environments };

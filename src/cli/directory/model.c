@@ -15,7 +15,7 @@ struct model {
 
     /* The config that is being checked, and what was found about it: */
     const struct object *subject;
-    bool affected;  /* the config, or something that it refers to, changes */
+    bool affected;  /* the apply changes the config, or something that it refers to */
     bool uncertain; /* the config refers to something outside the directory */
 };
 
@@ -48,10 +48,10 @@ static bool defines_objects_in(const struct run *r, struct span name)
     return false;
 }
 
-/* Warns about a parent environment that is not declared. That is valid, but may be a typing error
- * that leaves nothing to inherit. Without a server connection, also warns if the directory owns the
- * parent, because apply might have to delete it. The environment default and those with configs
- * are often undeclared, as in an export. */
+/* Warns if an environment's parent is not declared. That is valid, but may be a typing error that
+ * leaves nothing to inherit. There is no warning for the parent "default" or a parent that has
+ * configs, because those are often undeclared, as in an export. Without a server connection, it
+ * warns only if the directory owns the parent, because an apply might then have to delete it. */
 static void check_parent(struct model *m, const struct object *x, struct span parent)
 {
     struct run *r = m->run;
@@ -299,7 +299,8 @@ void directory_validate_changes(struct run *r)
     VEC_CLOSE(&seen, &cli_heap);
     if (!r->changes.n)
         return;
-    if (!r->errors) /* The next check requires well-formed flags. */
+    /* Check the flags' dependencies only if all flags are well-formed. */
+    if (!r->errors)
         directory_validate_feature_flags(r);
     check_desired(r);
 }

@@ -53,20 +53,20 @@ struct watch {
     struct watch *next_of_change, *next_of_value;
 };
 
-/* Which validation errors are tolerated between two steps. The next level is used only if no change
- * can be scheduled at the current one. */
+/* Which validation errors a value may have between two steps of an apply, from strict to lax. The
+ * ordering moves on to the next level only if no change can be scheduled at the current one. */
 enum tolerance { TOLERATE_NOTHING, TOLERATE_VARIANTS, TOLERATE_ABSENCE, TOLERATE_ALL };
 
 struct orderer {
     struct run *run;
     struct state state;
     VEC(struct planned_change *) waiting;
-    struct planned_change **taken; /* the next free place in run->changes */
+    struct planned_change **taken; /* where the next scheduled change is stored in run->changes */
     struct planned_change *group[CHANGES_MAX + 1];
     size_t n_group, pass;
     enum tolerance tolerance, reported;
-    /* An example, for the message to the user, of a value that is invalid between two steps. It is
-     * chosen from the values whose errors needed the highest level of `enum tolerance`. */
+    /* A value that will be invalid between two steps, to show to the user as an example. It is one
+     * of those with the most serious errors, as ranked by `enum tolerance`. */
     const struct value *broken;
     bool changes_schemas;
 };
@@ -99,8 +99,8 @@ static struct evaluation evaluate(struct orderer *o, struct tracked *t,
     return e;
 }
 
-/* Returns the tolerance level that a value's errors require. Errors that it already had are
- * ignored, unless the value itself is being written. */
+/* Returns the lowest level of `enum tolerance` that permits a value's validation errors. Errors
+ * that the value had before this step do not count, unless the step writes the value itself. */
 static enum tolerance tolerance_for(const struct tracked *t, struct evaluation e)
 {
     bool written = e.source && e.source->after && e.source->simulated && !e.source->ordered;
@@ -128,9 +128,9 @@ static void join_group(struct orderer *o, struct planned_change *c, struct load 
     plan_simulation_set_change_applied(&o->state, c, true);
 }
 
-/* Adds pending changes to the group that must share one transaction, until the value `t` is valid
- * again. Returns false if it stays invalid. Gives up if a needed change has already made a group
- * too large in this pass. */
+/* Adds pending changes to the current group (the changes that must share one transaction) until the
+ * value `t` is valid again. Returns false if it stays invalid, or if the group becomes too large.
+ * It gives up early if it needs a change whose own group has already failed in this pass. */
 static bool repair_value(struct orderer *o, struct tracked *t, bool may_grow, struct load *load)
 {
     for (struct planned_change *c; (c = find_needed(o, t)) != NULL;) {
@@ -164,8 +164,9 @@ static bool repair_values(struct orderer *o, struct planned_change *c, bool may_
     return valid;
 }
 
-/* Simulates the change `first`. With may_grow, adds the changes that repair the values it breaks.
- * Returns false if a value stays invalid. */
+/* Starts a group of changes for one transaction with `first`, and simulates it. If `may_grow` is
+ * set and the change makes values invalid, adds further changes that make them valid again. Returns
+ * false if a value stays invalid. */
 static bool form_group(struct orderer *o, struct planned_change *first, bool may_grow)
 {
     struct load load = { 0 };
@@ -332,8 +333,9 @@ size_t directory_find_plan_step_split_index(struct step step)
     return cut;
 }
 
-/* A step can be too large despite count_fitting, which only estimates. The server's limits depend
- * on its settings, and on environments and configs outside the directory. */
+/* True if the server may have refused the step as too large, and the step can be split. That can
+ * happen although count_fitting has sized the step, because the server's limits depend on its
+ * settings, and on environments and configs outside the directory. */
 bool directory_plan_step_may_be_too_large(const struct run *r, struct step step)
 {
     bool too_large = r->http_status == 413 ? !span_is(r->error_code, "guard_size")

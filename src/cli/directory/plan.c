@@ -72,7 +72,8 @@ static int check_empty_path(struct run *r)
     return EXIT_DONE;
 }
 
-/* Returns the text of an option, or else the one that the saved plan was made with, or NULL. */
+/* Returns the value of a command line option. If the option was not given, returns the value that
+ * the saved plan was made with, or NULL. */
 static const char *given_or_saved(struct run *r, const char *option, const char *field)
 {
     const char *given = option_text(&r->options, option);
@@ -209,14 +210,16 @@ static int compare_reach(const struct reach *a, const struct reach *b)
     return order ? order : span_compare(a->guard, b->guard);
 }
 
-/* Keeps the list sorted and free of duplicates. */
+/* Adds an affected environment and its guard to `list`, which stays sorted and free of
+ * duplicates. */
 static void add_reach(struct run *r, struct reaches *list, struct reach x)
 {
     size_t at = list->n;
     while (at && compare_reach(&list->items[at - 1], &x) > 0)
         at--;
     if (at && compare_reach(&list->items[at - 1], &x) == 0) {
-        /* Guards whose names the caller may not see share one entry. */
+        /* Merge with the existing entry. It may be for a different guard if the caller is not
+         * allowed to see guards' names. */
         struct reach *same = &list->items[at - 1];
         same->approvals = x.approvals > same->approvals ? x.approvals : same->approvals;
         same->rollout |= x.rollout;
@@ -252,7 +255,7 @@ struct checker {
     struct run *run;
     bool as_draft;
     size_t deleting_steps;
-    struct reaches deleted; /* the environments and guards that the deleting steps affect */
+    struct reaches deleted; /* the environments and guards that the plan's deletions affect */
     struct dependents dependents;
 };
 
@@ -274,10 +277,12 @@ static bool may_need_earlier_steps(const struct run *r)
            r->http_status == 422;
 }
 
-/* Repeats a step's dry run with only the config changes that do not need an earlier step, since
- * earlier steps have not been applied. Deletions are sent with force=true, so that remaining
- * references do not fail the request before guards are checked. If `strictly` is set, a change is
- * also left out if it can affect the same value as another change. */
+/* Repeats the dry run of a step that may have failed only because earlier steps have not been
+ * applied. This time it sends only the config changes that do not depend on an earlier step. If
+ * `strictly` is set, it also leaves out each change that can affect the same value as another.
+ *
+ * Deletions are sent with force=true. Otherwise references to the deleted configs would fail the
+ * request before the guards are checked. */
 static int dry_run_independent(const struct checker *k, struct step step, bool strictly,
                                const struct jdoc **answer)
 {
@@ -332,8 +337,8 @@ static int check_guards(const struct checker *k, struct step step, const struct 
             SPAN_ARG(jdoc_get_text(guarded, "environment")),
             SPAN_ARG(jdoc_get_text(guarded, "key")), SPAN_ARG(jdoc_get_text(guarded, "detail")));
     }
-    /* The server stops validating when its error list is full ("more"), before it checks the
-     * guards. In that case, dry-run each half of the step to get fewer errors. */
+    /* If the response has "more", the server's error list filled up and it stopped before checking
+     * the guards. Dry-run each half of the step then, which gives fewer errors per request. */
     if (!has_guards || !jdoc_get_bool(refusal, "more") || step.n < 2)
         return EXIT_DONE;
     const struct step halves[] = { { step.changes, step.n / 2 },
@@ -361,8 +366,8 @@ static int check_transaction(struct checker *k, struct step step, bool is_first)
         return status;
     read_reaches(r, answer, &r->reaches);
     directory_collect_dependent_configs(r, step, answer, &k->dependents);
-    /* A change to an environment counts as a deletion too, because a new parent can remove
-     * inherited values. */
+    /* Count any change to an existing environment as a deletion too, because a new parent can
+     * remove inherited values. */
     for (size_t i = 0; i < step.n; i++)
         deletes |= step.changes[i]->kind == KIND(CONFIG)
                        ? !step.changes[i]->after
@@ -422,8 +427,9 @@ static int check_write(struct run *r, const struct planned_change *c)
     return status;
 }
 
-/* Requires --confirm if deletions span several steps and a guard may set max_deleted_percent. The
- * server checks each transaction separately, so several steps would evade that limit. */
+/* Requires --confirm if the plan's deletions are spread over several steps, and a guard may limit
+ * how much can be deleted (max_deleted_percent). The server applies that limit to each transaction
+ * separately, so several steps together could exceed it. */
 static int check_deletion_limits(const struct checker *k)
 {
     struct run *r = k->run;
@@ -574,8 +580,8 @@ const char *directory_advise_if_draft_impossible(struct run *r, bool rollout)
                         SPAN_ARG(jdoc_get_text(answer, "detail")));
 }
 
-/* True if a plain apply would be refused for lack of approvals. The results of this check are not
- * added to the plan. */
+/* True if applying the plan directly, without a draft, would be refused because a guard requires
+ * approvals. Warnings from this extra dry run are discarded. */
 static bool lacks_approvals(struct run *r)
 {
     const size_t unchecked = r->unchecked, warnings = r->warnings.n;

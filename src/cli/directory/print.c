@@ -21,7 +21,7 @@ static struct span last_line(struct span text)
     return span_from(text, before ? (size_t)(before - text.data) + 1 : 0);
 }
 
-/* Returns the lines of a value in YAML, each with some indentation. */
+/* Returns an object's value as indented lines of YAML, for the plan's diff. */
 static struct span render(const struct object *x, struct arena *arena)
 {
     const struct jdoc *value = x ? directory_parse_json(x->value, arena) : NULL;

@@ -94,7 +94,8 @@ int directory_check_quotas(struct run *r)
     return status;
 }
 
-/* Returns a config below the guard whose old value is larger than the limit, or NULL. */
+/* Returns a change to a config that the guard covers and whose old value is larger than `max`
+ * bytes, or NULL. An undo could not restore that value. */
 static const struct planned_change *find_oversized(struct run *r, const struct reach *x,
                                                    int64_t max)
 {

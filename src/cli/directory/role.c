@@ -49,9 +49,9 @@ static ptrdiff_t find_including(const struct permissions *all, const struct auth
     return has && (has->right == p->right || has->right == AUTH_READ_WRITE) ? has - all->items : -1;
 }
 
-/* Decides whether `grant` belongs in the description of the role. It does if the role has every
- * permission that the grant gives, and at least one of them is not yet marked in all->granted.
- * Marks those permissions. */
+/* True if `grant` should appear in the role's normal form: the role has every permission that the
+ * grant gives, and no earlier grant covers all of them. Marks those permissions as covered in
+ * all->granted. */
 static bool use_grant(struct permissions *all, struct span grant)
 {
     struct directory_error defect = { 0 };

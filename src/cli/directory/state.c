@@ -305,8 +305,8 @@ void plan_simulation_set_change_applied(struct state *s, struct planned_change *
 
 /* ---- the values that can break ---- */
 
-/* True if the object could be invalid between two steps: it has references or prerequisites, or it
- * is a stored config that violates a new schema. */
+/* True if the object might be invalid between two steps of an apply. That is so if it has
+ * references or prerequisites, or if it is a config in the cluster that violates a new schema. */
 static bool may_be_invalid(struct state *s, const struct object *x, struct span key)
 {
     struct kv_put config;

@@ -19,8 +19,8 @@ struct environment_node {
     struct environment_node *parents[2]; /* the parent before and after `change` is applied */
     bool described;  /* the directory owns or defines objects in this environment */
     bool reparented; /* the apply changes this environment's ancestors */
-    /* This environment, and the environments that may inherit from it. The latter are listed only
-     * if the directory owns or defines objects in them. */
+    /* This environment and its descendants, before or after the apply. A descendant is listed only
+     * if the directory owns or defines objects in it. */
     VEC(struct environment_node *) heirs;
 };
 
@@ -54,7 +54,7 @@ struct state {
 
     /* Results of the last call of plan_simulation_evaluate_value: */
     struct evaluation result;
-    /* The changes that can alter the result, whether or not they are simulated yet. */
+    /* The planned changes that could alter that evaluation, including those not simulated yet. */
     VEC(struct planned_change *) consulted;
     int steps; /* remaining budget for following flags' prerequisites */
 };

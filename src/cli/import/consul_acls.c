@@ -26,7 +26,7 @@ struct acls {
     struct span datacenter;
     bool has_regions;  /* regions are in use, so roles and accounts apply in all of them */
     json_t *documents; /* Consul's policies and roles as JSON texts, by path */
-    json_t *planned;   /* the names of the roles and accounts that were looked at */
+    json_t *planned;   /* the set of role and account names that have been handled already */
 };
 
 /* One Consul ACL token that is being converted to a service account. */
@@ -195,10 +195,10 @@ static struct span plan_role(struct acls *x, struct span label, struct span perm
     return span_text(name);
 }
 
-/* Reports the Consul ACL rules that cannot be imported because of their node name. confman maps
- * some node names, such as a member's name, to an IP address. It stores such a node under that
- * address, or under NAME-agent if the node has an agent, so a write rule for the name itself would
- * have no effect. */
+/* Reports the node write rules of Consul's ACLs that would have no effect in confman, and so are
+ * not imported. confman maps some node names, such as a member's name, to an IP address. Such a
+ * node is stored under that address, or under NAME-agent if it runs an agent, but never under the
+ * name in the rule. */
 static void omit_rules_on_addresses(struct migration *m, const struct consul_acl *a)
 {
     struct catalog_address ip;

@@ -11,7 +11,8 @@
 enum migration_api { MOVE_CONSUL, MOVE_REST, MOVE_RAW };
 
 struct migration_write {
-    /* Describe the write in the import's report. If `action` is NULL, the write is not listed. */
+    /* These fields describe the write in the import's report. It is not listed if `action` is
+     * NULL. */
     const char *action, *kind, *name;
     enum migration_api api;
     const char *method, *path; /* for MOVE_RAW, the path is the key to put */

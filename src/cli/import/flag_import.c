@@ -67,9 +67,9 @@ static size_t remove_named_flags(const json_t *problem, json_t *flags, json_t *g
     return n;
 }
 
-/* Moves the flags that the server rejects from the object `flags` to the object `gone`. A response
- * names only some of them, so the dry run is repeated until it names none. Other errors are
- * reported by the real write. */
+/* Finds the flags that the server would reject, with a dry run, and moves them from the JSON object
+ * `flags` to `gone`. One response names only some of them, so the dry run is repeated until it
+ * names none. Other errors are left for the real write to report. */
 static void drop_rejected_flags(const struct options *o, struct arena *arena, json_t *flags,
                                 const json_t *shared, json_t *gone)
 {

@@ -221,7 +221,7 @@ void import_read_consul(struct import_collector *h)
         else if (base64->type == JDOC_STRING &&
                  !base64_decode_standard_or_url(base64->text, &value))
             import_collector_set_error(h, key, "its value is not base64");
-        /* Skips Consul's folder entries. */
+        /* Import the key unless it is a Consul folder: an empty value whose key ends in a slash. */
         else if (value.len || (key.len && key.data[key.len - 1] != '/'))
             import_collector_add_text(h, SPAN_NONE, key, buf_all(&value));
     }
@@ -289,8 +289,9 @@ static void import_namespace(struct http_source *s, const struct apollo_cluster 
     }
 }
 
-/* Adds the confman environment that corresponds to an Apollo cluster, unless --environment selects
- * another one. */
+/* Adds the name of the confman environment for an Apollo cluster to p->environments. The name is
+ * "ENV.CLUSTER", or "ENV" for the cluster "default". It is skipped if --environment names a
+ * different environment. */
 static void add_environment(struct http_source *s, struct apollo_cluster *p, const char *cluster)
 {
     const char *chosen = option_text(s->h->o, "environment");
@@ -341,10 +342,12 @@ static void list_clusters(struct apollo_import *a, const char *app)
     }
 }
 
-/* Imports an application's Apollo clusters in one Apollo environment. If other applications have a
- * cluster that this one lacks, this application's "default" cluster is copied in its place, because
- * Apollo's clients fall back to "default". confman's inheritance cannot be used for that: it works
- * key by key, whereas an Apollo cluster's release replaces the default release as a whole. */
+/* Imports an application's Apollo clusters in one Apollo environment. Apollo's clients fall back to
+ * the cluster "default" if their own cluster does not exist. So for each cluster that only other
+ * applications have, this application's "default" cluster is imported in its place.
+ *
+ * confman's inheritance cannot provide that fallback, because it works key by key, whereas an
+ * Apollo cluster replaces the default cluster as a whole. */
 static void import_environment(struct apollo_import *a, const char *app, const char *env,
                                json_t *own)
 {

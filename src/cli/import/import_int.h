@@ -12,7 +12,7 @@ struct import_collector {
     const char *address; /* the SOURCE argument, verbatim */
     struct sink_url url;
     const char *user, *password; /* "" if not given */
-    /* arena is reset for each pass over the source, scratch for each value. */
+    /* `arena` is reset for each pass over the source, and `scratch` for each value. */
     struct arena arena, scratch;
     /* The collected data, grouped by the key "json/ENVIRONMENT" or "flags/ENVIRONMENT". Each group
      * (a "unit") becomes one import request, and maps names to strings that contain JSON. */

@@ -20,7 +20,7 @@
 /* The config that records which document of a multi-document file set each property. The /spring
  * routes use it to order property sources. */
 #define NUMBERS "@on-profile"
-#define ANY "/" /* stands for any application */
+#define ANY "/" /* a pseudo application name that means "any application" */
 #define REPOSITORY_TOO_LARGE "the properties of all files and profiles exceed 256 MiB"
 enum { FILES_MAX = 20000, DEPTH_MAX = 8 };
 enum extension { YAML, YML, PROPERTIES, OTHER }; /* in increasing order of precedence */
@@ -29,7 +29,9 @@ struct source_file {
     /* path is relative to the repository root; folder is the name of the file's parent folder, or
      * NULL. */
     const char *path, *folder;
-    const char *stem, *application, *profile; /* profile is NULL if the file has none */
+    /* `stem` is the file name without its extension. `profile` is NULL if the file is not for a
+     * specific profile. */
+    const char *stem, *application, *profile;
     enum extension extension;
 };
 
@@ -122,9 +124,10 @@ static void list_folder(struct repository *r)
     r->depth--;
 }
 
-/* Finds the profile names. "order-service" may be an application, or the profile "service" of the
- * application "order". Unless --source-profiles lists the profiles, a suffix counts as a profile if
- * the text before it is the name of another file. */
+/* Works out which Spring profiles the repository has. File names are ambiguous: order-service.yml
+ * may belong to the application "order-service", or to the profile "service" of the application
+ * "order". Unless --source-profiles lists the profiles, "service" counts as a profile if a file
+ * such as order.yml exists too. */
 static void find_profiles(struct repository *r)
 {
     const char *named = option_text(r->h->o, "source-profiles");
@@ -562,8 +565,9 @@ static void add_object(struct import_collector *h, const char *profile, const ch
     buf_close(&b);
 }
 
-/* Adds an application's properties as configs. /spring turns the slashes in a key into dots, so
- * properties whose names contain slashes are stored together in one object, under the key
+/* Adds an application's properties as configs, so that db.url becomes APPLICATION/db/url. A
+ * property whose name contains a slash cannot be stored that way, because /spring would serve the
+ * slash as a dot. Such properties are stored together in one JSON object, at the key
  * "APPLICATION/". */
 static void add_configs(struct import_collector *h, const char *profile, const char *application,
                         json_t *own)
@@ -594,8 +598,8 @@ static void add_configs(struct import_collector *h, const char *profile, const c
     json_decref(slashed);
 }
 
-/* Adds the config "@on-profile". For each property that was set in a multi-document file, it holds
- * the number of the document that set it, if that number decides the property's precedence.
+/* Adds the config "@on-profile", which maps properties to the number of the YAML or properties
+ * document that set them. It lists only properties whose precedence depends on that number.
  *
  * If the application has documents with a profile condition, the config is written to the
  * environment "default" even if it is empty. Its presence tells the /spring routes that such

@@ -175,7 +175,8 @@ static const char *write_value(void *context, const struct yaml_scalar *s, struc
     return NULL;
 }
 
-/* Spring puts a key that is not a string into brackets: "404: x" is the property [404]. */
+/* Writes the key of a YAML mapping as part of a property name. As in Spring, a key that is not a
+ * string is put in brackets: "404: x" sets the property [404]. */
 static const char *write_key(void *context, const struct yaml_scalar *key, struct buf *out)
 {
     enum scalar_type type = type_of(context, key);
@@ -239,7 +240,8 @@ static const char *take_document(void *context, struct span json)
     bool fits = r->cost <= r->bytes_max &&
                 jdoc_read_large(json, &scratch, &root, &fault) == ERR_OK &&
                 flatten(r, root, &name, document);
-    /* Only warn about a Kubernetes Secret, because Spring serves such a file like any other. */
+    /* A Kubernetes Secret gets a warning here instead of the usual error, because Spring serves
+     * such a file like any other. */
     if (fits && docfile_reject_kubernetes_secret(&(struct docfile){ .root = root }))
         cli_error(EXIT_DONE, "warning: a file of the repository has a Kubernetes Secret, whose "
                              "values become unencrypted configs");

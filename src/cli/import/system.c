@@ -24,8 +24,8 @@
 #define LABEL_MARK "@"
 
 enum { PAUSE_MIN_MS = 1000, PAUSE_FACTOR = 4, CATCH_UP_PASSES_MAX = 10 };
-/* With --follow, one pass in this many also sends the data that is unchanged at the source, to
- * revert edits that were made in confman. */
+/* With --follow, every COMPARE_EVERY-th pass sends all data, even what is unchanged at the source.
+ * That reverts edits that were made in confman. */
 enum { COMPARE_EVERY = 5 };
 enum { DRY = 1, REPLACE = 2, SHOW = 4 };
 
@@ -47,8 +47,8 @@ struct import_state {
     struct import_collector h;
     const char *below, *mark, *reason;
     bool mirrors;
-    /* The sets of configs or flags ("FORMAT/ENVIRONMENT") that this import keeps identical to the
-     * source, as recorded in its marker key on the server. */
+    /* The configs and flags that this import keeps identical to the source, as a set of
+     * "FORMAT/ENVIRONMENT" names. The set is saved in the import's marker key on the server. */
     json_t *owned;
     /* The data of the last successful pass, by format and environment; NULL if the next pass must
      * compare everything. */
@@ -109,9 +109,9 @@ static bool has_flags(const char *id)
     return span_starts(span_text(id), SPAN("flags/"));
 }
 
-/* True if the import must send the parameter "keep" to protect other Git branches of a Spring
- * repository. Their configs are stored under "@BRANCH/", and an import of the main branch would
- * delete them. Older servers reject "keep", so it is sent only if such configs may exist. */
+/* True if an import of a Spring repository's main branch must send the parameter "keep". Without
+ * it, the import would delete the configs of other Git branches, which are stored under "@BRANCH/".
+ * Older servers reject "keep", so it is sent only if such configs may exist. */
 static bool must_keep_labels(const struct import_state *m, const char *id)
 {
     struct buf path;
@@ -129,8 +129,8 @@ static bool must_keep_labels(const struct import_state *m, const char *id)
     return !none;
 }
 
-/* Sends one environment's configs or flags to /v1/import. Adds the number of changes to *changed,
- * unless the SHOW bit in `how` asks to print them instead. */
+/* Sends one environment's configs or flags to /v1/import. If `how` has the bit SHOW, prints the
+ * changes. Otherwise adds their number to *changed. */
 static int send_unit(struct import_state *m, const char *id, unsigned how, int64_t *changed)
 {
     struct buf path, body;
@@ -282,9 +282,9 @@ static int read_source(struct import_state *m)
     return EXIT_DONE;
 }
 
-/* Refuses a pass if the source is nearly empty and has none of the values imported earlier, because
- * it has probably lost its data. Testing for an empty source is not enough, since a single new
- * write would hide the loss. */
+/* Refuses to mirror a source that has probably lost its data: it has none of the values imported
+ * earlier, and few new ones. Testing for an empty source would not be enough, since a single write
+ * after the loss would hide it. */
 static int check_deletions(const struct import_state *m)
 {
     int64_t kept = -m->added;

@@ -64,8 +64,9 @@ static enum err parse_parameter(void *context, struct span name, struct span val
     return ERR_OK;
 }
 
-/* Selects the kind of resource. Without the parameter "kind", it is inferred from the name of the
- * scope parameter, as in a grant. Returns an error message, or NULL. */
+/* Determines which kind of resource the query is about. If the parameter "kind" is missing, the
+ * kind is inferred from whether the query names an environment or a namespace. Returns an error
+ * message, or NULL. */
 static const char *select_kind(struct parser *p)
 {
     struct can_i_query *q = p->query;

@@ -23,10 +23,11 @@ struct enroll_request {
     struct span certificate, key; /* a CA that the operator supplies */
     struct span token_id;
     int64_t uses, ttl_s;
-    /* For a join token that admits a region: the name of the new region, and the region name of
-     * this cluster. */
+    /* These are set in a join token for a new region. `region` names the new region, and
+     * `this_region` names the region that this cluster is. */
     struct span region, this_region;
     struct span token, csr, name, host, replace;
     int64_t peer_port;
-    bool own_seal; /* the joining machine has its own seal settings, and needs no key */
+    /* True if the joining machine has its own seal settings, so it is not sent the seal key. */
+    bool own_seal;
 };

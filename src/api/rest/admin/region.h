@@ -122,9 +122,9 @@ struct span session_encode_tokens(const struct session *s, struct arena *arena);
 bool rest_needs_home_region(const struct rest_call *c);
 /* True if the route accesses plain key-value keys (/v1/keys). c->request then holds those keys. */
 bool rest_is_raw_kv_request(const struct rest_call *c);
-/* True for a write with a version precondition on a key that several regions can write. That
- * version includes a hash of the key's value, so the member must catch up before it checks the
- * precondition. */
+/* True if the member must catch up with the leader before it checks this write's version
+ * precondition. That is so for a key that several regions can write. The version of such a key
+ * includes a hash of its value, which the member computes from its own state. */
 bool rest_version_precondition_needs_catch_up(const struct rest_call *c);
 /* True if the request writes nothing but flags whose new definitions are switched off. */
 bool rest_request_only_disables_flags(const struct rest_call *c, struct arena *arena);

@@ -75,7 +75,8 @@ static const char *choose_kinds(const struct query_parser *p)
                                  "services";
 }
 
-/* A cursor is the base64url form of the kind, as one byte, and the position. */
+/* Decodes a paging cursor. It is base64url text of one byte for the result kind, followed by the
+ * position at which the search resumes. */
 static bool read_cursor(struct search_query *q, struct span text, struct arena *arena)
 {
     struct buf b;

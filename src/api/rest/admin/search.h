@@ -35,7 +35,7 @@ struct search_item {
     size_t n_tags;
     bool more_tags;
     bool deleted;        /* true if the secret's newest version is deleted or destroyed */
-    struct span address; /* if a service matched by an instance's address, that address */
+    struct span address; /* the instance address that matched the search text, if any */
     size_t instances[CATALOG_STATUSES]; /* a service's instance counts, by status */
 };
 

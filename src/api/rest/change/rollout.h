@@ -38,10 +38,10 @@ void rest_respond_rollout_clients(const struct rest_call *call, const struct rol
 
 /* True if a rollout in the set changes a key within the subscription's scope. */
 bool rest_subscription_in_rollout(const struct delivery_scope *s, const struct rollout_set *set);
-/* Input of rest_encode_rollout_update, which encodes the values that differ for one subscriber
- * between the states `before` and `after`. It examines the keys in `changes` and the keys that are
- * being rolled out. If `anew` is set, the keys being rolled out are sent even if their values are
- * unchanged. */
+/* The input of rest_encode_rollout_update, which tells one subscriber what has changed for it.
+ * `before` and `after` are the old and new state of the rollouts. The keys in `changes` and all
+ * keys in a rollout are compared, and those whose value differs are sent. If `anew` is set, the
+ * keys in a rollout are sent even if their values are unchanged. */
 struct rollout_update_input {
     struct rollout_view before, after;
     const struct kv_change *const *changes;

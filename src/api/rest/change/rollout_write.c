@@ -51,8 +51,9 @@ static void value_write(struct jsonw *w, const char *name, struct span value, ui
     }
 }
 
-/* Writes a change's old and new values. The old value is omitted once the key's history no longer
- * has it. For a dry run, `unstored` holds the new value. */
+/* Writes the old and new value of one key in a rollout. The old value is omitted if the key's
+ * history no longer has it. In a dry run the new value is not in the store, and is passed in
+ * `unstored`. */
 static void values_write(struct jsonw *w, const struct rollout *r, const struct rollout_change *c,
                          const struct change *unstored, const struct kv *kv)
 {
@@ -68,8 +69,9 @@ static void values_write(struct jsonw *w, const struct rollout *r, const struct 
         value_write(w, "to", kv_value(v), v->type);
 }
 
-/* Writes the inherited value that a new config overrides, if the caller may read it. For a rollout
- * that has ended, writes the value from when the rollout started. */
+/* For a config that the rollout creates, writes the value that its environment would otherwise
+ * inherit, if the caller may read it. If the rollout has ended, this is the inherited value as of
+ * the rollout's start. */
 static void inherited_write(struct jsonw *w, const struct rest_call *call, const struct rollout *r,
                             const struct rollout_change *c, const struct kv *kv,
                             struct arena *arena)

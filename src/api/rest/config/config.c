@@ -187,7 +187,8 @@ static void refused_answer(const struct rest_call *call, const struct kv_range_r
 {
     int64_t version = now->n ? kv_cumulative_version(now->items[0]) : 0;
     bool asked = call->has_version || call->must_exist || call->create_only;
-    if (!asked) { /* an unconditional delete of a missing key */
+    /* Without a precondition, the write can only have been a delete of a missing config. */
+    if (!asked) {
         http_build_error(ERR_CONFIG_NOT_FOUND, NULL, arena, out);
         return;
     }

@@ -85,7 +85,7 @@ void change_write_diff(struct jsonw *w, const struct change_side *from,
 static const struct {
     enum keys_name keys;
     const char *kind;
-    bool environment; /* the key starts with an environment name */
+    bool environment; /* true if keys of this kind have the form ENVIRONMENT/NAME */
 } kinds[] = { { KEYS_CONFIG, "config", true },
               { KEYS_FLAG, "flag", true },
               { KEYS_FLAGSET, "flagset", false },

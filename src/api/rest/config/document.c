@@ -101,9 +101,9 @@ struct writer {
     struct arena *arena;
     struct buf *out;
     size_t budget;
-    /* The configs, sorted so that nested keys follow their parent. Each node of the output JSON
-     * tree records its origin in `mark`: i + 1 if it is the whole value of sorted[i], or 0 if it is
-     * nested inside a config's value. */
+    /* The configs, sorted so that nested keys follow their parent. A node of the output JSON tree
+     * refers back to this array: its `mark` is i + 1 if the node is the whole value of sorted[i],
+     * and 0 if it is only a part of a config's value. */
     struct document_config *sorted;
     size_t values; /* number of JSON values in all parsed configs */
     /* For flat formats: maps the hash of each written name to the config that produced it. */
@@ -211,9 +211,9 @@ struct folder {
 
 static struct jdoc build_object(struct writer *w, struct folder f, const struct jdoc *base);
 
-/* Builds the JSON value for one path, such as "db", from the configs in `f`: the config "db"
- * itself, if it exists, and those below "db/". `base` is the value that a JSON config higher up
- * already has for this path, or NULL. */
+/* Builds the JSON value for one path, such as "app/db", from the configs in `f`: the config
+ * "app/db" itself, if it exists, and those below "app/db/". If the config "app" is a JSON object
+ * with a field "db", `base` is that field's value. Otherwise `base` is NULL. */
 static struct jdoc build_field(struct writer *w, struct folder f, const struct jdoc *base)
 {
     const struct document_config *c = &w->sorted[f.first];

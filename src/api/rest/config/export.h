@@ -22,13 +22,13 @@ void rest_export_close(struct rest_export *x);
  */
 enum err rest_export_write_page(struct rest_export *x, const struct kv *kv, struct arena *arena,
                                 struct buf *out, bool *over) MUST_CHECK;
-/* Like rest_export_write_page, for a file that is built whole. May also return
- * ERR_ANSWER_TOO_LARGE. */
+/* Like rest_export_write_page, for an export that is collected in the buffer `file` instead of
+ * being streamed. May also return ERR_ANSWER_TOO_LARGE. */
 enum err rest_export_append_page(struct rest_export *x, const struct kv *kv, struct arena *arena,
                                  struct buf *file, bool *over) MUST_CHECK;
-/* A page of an export ends early at a value that is costly to encode. Returns the encoder for that
- * value, or NULL if there is none. The caller must run it, and pass its output to
- * rest_export_add_encoded before the next page. */
+/* Returns the encoder for a costly value at which the last page of the export stopped early, or
+ * NULL if there was none. The caller must run the encoder, and pass its output to
+ * rest_export_add_encoded before it asks for the next page. */
 struct encoder *rest_export_take_encoder(struct rest_export *x);
 void rest_export_add_encoded(struct rest_export *x, struct span text);
 /* True if the export's total work so far is below the limit for one page, and no costly value is

@@ -176,8 +176,9 @@ static size_t max_encoded_size(const struct config_item *i)
            (escaped ? ESCAPED_BYTES : 1) * i->value.len;
 }
 
-/* Copies the strings of the response that do not live in the store into the arena. All items share
- * one environment name. */
+/* Prepares a response for encoding on a network thread, by copying into the arena those of its
+ * strings that are not in the store. The environment name is the same for all items, and is copied
+ * once. */
 static void detach(struct config_items *x, struct arena *arena)
 {
     struct span environment = x->n ? arena_copy(arena, x->items[0].environment) : SPAN_NONE;

@@ -71,9 +71,9 @@ uint64_t config_list_cache_key(const struct rest_call *call);
 void config_list_cache_put(const struct rest_call *call, uint64_t key,
                            const struct config_items *page, uint64_t tag);
 bool config_list_cache_get(const struct rest_call *call, uint64_t key, uint64_t *tag);
-/* The first function adds a response body to the cache entry `key`, and the second responds with
- * that body. The entry must exist, so call them only after config_list_cache_get has returned
- * true. */
+/* config_list_cache_put_body caches a response body under `key`, and config_list_respond_from_cache
+ * responds with the cached body. Both need an existing cache entry, so call them only after
+ * config_list_cache_get has returned true. */
 void config_list_cache_put_body(const struct rest_call *call, uint64_t key,
                                 const struct http_answer *answer);
 bool config_list_respond_from_cache(const struct rest_call *call, uint64_t key, int64_t revision,

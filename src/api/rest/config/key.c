@@ -36,9 +36,9 @@ int64_t rest_key_version(const struct rest_call *c, const struct kv_version *v)
     return (1 + (kv_version(v) - 1) % COUNTS) * DIGESTS + (int64_t)(hash % DIGESTS);
 }
 
-/* True if a client may hold this version's ETag for an older value, because the key was deleted and
- * recreated and so started at version 1 again. That can be detected only until the earlier versions
- * are compacted. */
+/* True if the version number of `v` may have been used before, so that a client could hold the same
+ * ETag for an older value. That happens when a key is deleted and recreated, because its version
+ * restarts at 1. It can no longer be detected once the earlier versions are compacted. */
 static bool version_may_repeat(const struct rest_call *c, const struct kv *kv,
                                const struct kv_version *v)
 {
@@ -53,10 +53,11 @@ bool rest_version_precondition_needs_catch_up(const struct rest_call *c)
            has_many_writers(c, c->key);
 }
 
-/* Handles a version precondition on a key that several regions can write. Such a version includes a
- * hash of the value, which the store cannot compare, so it is checked here. The transaction's first
- * compare is then replaced by one on mod_revision: the current value if the version matches, or
- * INT64_MAX to make the transaction fail. */
+/* Checks a version precondition on a key that several regions can write. The store cannot check it,
+ * because such a version includes a hash of the value.
+ *
+ * If the version matches, the transaction instead compares the key's current mod_revision, which
+ * catches a concurrent write. If not, it compares mod_revision with INT64_MAX, and so fails. */
 enum err rest_plan_key(struct rest_call *c, const struct kv *kv, struct arena *arena,
                        const char **detail)
 {
@@ -226,7 +227,9 @@ static void written_answer(const struct rest_call *call, const struct kv *kv,
     int64_t version = rest_key_version(call, v);
     struct jsonw *w = http_begin_json_response(arena);
     jsonw_put_text(w, "key", call->key);
-    if (v->type != KV_BYTES) /* the body was an operation on a typed key; return its result */
+    /* For a typed key, such as a counter, the request was an operation. Return the resulting
+     * value. */
+    if (v->type != KV_BYTES)
         config_write_value_and_type(w, kv_value(v), v->type);
     write_metadata(w, kv, v, version);
     http_finish_json_response(w, kv_is_creation(v) ? 201 : 200, arena, out);

@@ -13,9 +13,9 @@ enum err rest_read_configs(const struct http_request *http, struct arena *arena,
         e = rest_parse_client_labels(http, arena, c, detail);
     if (e != ERR_OK)
         return e;
-    /* A list may leave out the configs that the caller cannot read, unless it resolves references
-     * or a client library requests it. Applications load their configuration from such lists, so
-     * those must be complete. */
+    /* A list normally just omits the configs that the caller may not read. That is not allowed if
+     * the list resolves references or is requested by a client library, because an application
+     * would then run with an incomplete configuration. */
     if (c->route == ROUTE_CONFIG_LIST && !c->resolve)
         c->filterable = !rest_is_client_library_request(http);
     if (c->route == ROUTE_CONFIG_LIST)

@@ -86,9 +86,9 @@ void config_list_cache_put_body(const struct rest_call *call, uint64_t key,
     struct span text = answer->body;
     if (answer->status != 200 || answer->deferred || text.len > CONFIG_LIST_BODY_BYTES)
         return;
-    /* Cache the body only up to the last colon, without the value of "revision", which changes with
-     * every write. In a cacheable page "revision" is always the last field, because such a page has
-     * no page token and is not filtered. */
+    /* Cache the body without the value of "revision", which changes with every write. That value
+     * follows the last colon: only a page token or a note about filtering could come after it, and
+     * pages with either are not cached. */
     while (text.data[text.len - 1] != ':')
         text.len--;
     struct config_list_body *body = body_of(call, key);

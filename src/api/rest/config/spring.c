@@ -43,14 +43,14 @@ struct spring_ask {
      * which environments[i] is read. */
     struct span *environments, *owners;
     size_t n_environments;
-    /* The requested profiles whose environment inherits only from "default", or from nothing. */
+    /* The requested profiles whose environment has the parent "default", or no parent. */
     struct span flat[PROFILES_MAX];
     size_t n_flat;
 };
 
 /* Returns the index in a->environments of the environment that `source` was read from. There is one
- * source for each pair of environment and application, numbered by environment first, with the
- * highest precedence at 0. */
+ * source for each pair of environment and application. Its number is environment index *
+ * a->n_applications + application rank, and 0 has the highest precedence. */
 static size_t level_of(const struct spring_ask *a, size_t source)
 {
     return source / a->n_applications;
@@ -296,17 +296,18 @@ enum err rest_plan_spring(struct rest_call *c, const struct kv *kv, struct arena
 
 /* ---- properties ---- */
 
-/* A part is one element of "propertySources" in the response. It holds all or some of the configs
- * of one "source", which in this file means one pair of application and environment. */
+/* One element of "propertySources" in the response, called a "part" in this file. A "source" here
+ * means all configs of one application in one environment. A part holds all or some of the configs
+ * of one source. */
 struct part {
     enum part_kind {
         PART_MAIN, /* the ordinary properties, which no on-profile condition restricts */
         /* The properties of one document in a multi-document Spring file, where an on-profile
          * condition limits that document to certain profiles. */
         PART_CONDITIONAL,
-        /* Copies of unconditional properties whose names a conditional (on-profile) document also
-         * sets. The copies preserve the precedence between the two values; see "conditional
-         * documents" below. */
+        /* Copies of the ordinary properties that a document with an on-profile condition also sets.
+         * The copies tell the client which of the two values wins; see "conditional documents"
+         * below. */
         PART_COPY,
     } kind;
     size_t source;
@@ -410,16 +411,16 @@ static bool is_object(const struct kv_version *v)
     return v->type == KV_JSON && span_starts(json, SPAN("{"));
 }
 
-/* True if the config `v` is overridden by a property source of higher precedence, and must be
- * omitted from the response. Like Spring's server, confman normally sends overridden values too,
- * and lets the client choose. It omits two kinds.
+/* True if the config `v` must be omitted from the response, because a property source of higher
+ * precedence overrides it. Like Spring's server, confman normally sends overridden values too, and
+ * lets the client choose. There are two exceptions.
  *
- * A value with references is omitted, because resolving it could fail the request or reveal a
- * secret needlessly. An inherited JSON object is omitted, because the client would merge its fields
- * into the object that should replace it. The object at the key "APPLICATION/" is always sent,
- * because its fields are independent properties.
+ * An overridden value with references is omitted, because resolving it could fail the request or
+ * reveal a secret needlessly. An overridden JSON object from a parent environment is omitted,
+ * because the client would merge its fields into the object that should replace it. (The object at
+ * the key "APPLICATION/" is always sent, because its fields are independent properties.)
  *
- * A PART_COPY source does not count as overriding, because the client may discard that source. */
+ * A PART_COPY source never counts as overriding `v`, because the client may discard that source. */
 static bool is_left_out(struct source_reader *x, size_t source, const struct kv_version *v)
 {
     const struct spring_ask *a = x->call->spring;
@@ -441,8 +442,8 @@ static bool is_left_out(struct source_reader *x, size_t source, const struct kv_
     return false;
 }
 
-/* True if the config belongs to the property source being read. The JSON object at the key
- * "APPLICATION/" always does; its fields are filtered one by one as it is flattened. */
+/* True if the config `v` belongs to the property source that is being read. Always true for the
+ * JSON object at the key "APPLICATION/", whose fields are filtered later, one by one. */
 static bool is_in_part(struct source_reader *x, const struct kv_version *v)
 {
     struct span key = relative_key(x, x->part->source, v);
@@ -464,9 +465,9 @@ static struct spring_config *copy_config(struct source_reader *x, const struct k
     c->value = value.data == kv_value(v).data ? arena_copy(x->arena, value) : value;
     c->type = v->type;
     x->response->encoder.input_bytes += c->key.len + value.len;
-    /* Add the config to the estimated response size. The JSON object at "APPLICATION/" is added
-     * only for PART_MAIN, because is_in_part has already counted it in x->work for the other
-     * parts. */
+    /* Add the config to the estimated response size. The JSON object at the key "APPLICATION/" is
+     * added only for PART_MAIN. For the other parts, is_in_part has already added its size to
+     * x->work, which counts against the same limit. */
     if (c->key.len || x->part->kind == PART_MAIN || !is_object(v))
         x->output += c->key.len + value.len;
     if (x->response->format != SPRING_SOURCES)
@@ -626,9 +627,11 @@ static bool read_numbers(struct source_reader *x, size_t source, struct span jso
 }
 
 /* Adds a property source for each Spring document that an "@on-profile" config lists. `base` is the
- * index of the first source of the environment "default". Environments that rank below "default"
- * are skipped. A profile that inherits from an environment other than "default" is skipped too,
- * because that parent's values would override the profile's documents. */
+ * index of the first source of the environment "default".
+ *
+ * Two kinds of environment are skipped: those with a lower precedence than "default", and profiles
+ * whose parent is not "default". The values of such a parent would override the profile's
+ * documents. */
 static void add_documents(struct source_reader *x, size_t base)
 {
     const struct spring_ask *a = x->call->spring;

@@ -6,7 +6,7 @@
 #include "base/format.h"
 #include "base/number.h"
 
-enum { NESTING_MAX = 64 /* limits the parts of a name, and the nesting of placeholders */ };
+enum { NESTING_MAX = 64 /* most components in a name, and most nested placeholders */ };
 
 struct merging {
     const struct spring_file *file;
@@ -146,7 +146,8 @@ static size_t placeholder_len(struct merging *m, struct span text)
 
 static void expand(struct merging *m, struct span text, int depth, struct buf *out);
 
-/* A placeholder that names no property and has no default stays as it is. */
+/* Appends the value of the placeholder `whole`, such as "${name:default}". If no property has that
+ * name and there is no default, the placeholder itself is appended. */
 static void expand_placeholder(struct merging *m, struct span whole, int depth, struct buf *out)
 {
     struct span inside = span_of(whole.data + 2, whole.len - 3);

@@ -30,9 +30,11 @@ enum { SPRING_BYTES_MAX = 64 << 20 };
 struct spring_filter {
     /* Maps each property name to the number of the document that set it; may be NULL. */
     json_t *numbers;
-    /* The property names that any conditional (on-profile) document sets. The filter accepts those
-     * of them that `numbers` maps to `document`. If NULL, it instead accepts the properties that
-     * have no positive document number. */
+    /* The names of all properties that some document with an on-profile condition sets.
+     *
+     * If this is not NULL, the filter accepts a property that is in this set and that `numbers`
+     * maps to `document`. If it is NULL, the filter accepts a property unless `numbers` maps it to
+     * a positive number. */
     json_t *contested;
     json_int_t document;
 };

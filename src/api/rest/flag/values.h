@@ -3,10 +3,8 @@
 #include "api/rest/rest.h"
 
 enum { REST_VALUES_MAX = 16 << 20 }; /* maximum size in bytes of a bulk evaluation response */
-/*
- * True if the call is an unfiltered OFREP request to evaluate all flags. Then also sets the
- * request's environment and evaluation context.
- */
+/* True if the call is an OFREP request to evaluate all flags, without a filter. If so, sets
+ * *environment and *context (the evaluation context) from the request. */
 bool rest_is_bulk_flag_request(const struct rest_call *call, struct span *environment,
                                const struct fval **context);
 /*

@@ -31,7 +31,8 @@ struct push_message {
     bool has_id, has_revision, has_runs, own;
     uint8_t topic; /* enum push_topic */
     uint8_t kind;  /* enum delivery_kind */
-    /* For PUSH_OF_DELIVERIES: true to report only the deliveries that match `kind` and `text`. */
+    /* In a subscription to deliveries: true if only those that match `kind` and `text` are
+     * wanted. */
     bool has_text;
     int64_t id, revision, runs;
     struct span environment; /* the environment that a subscribe message names */
@@ -40,9 +41,9 @@ struct push_message {
     struct span instance;    /* identifies one process of the application, from the hello message */
     struct span labels;      /* the client's labels as a JSON object, from the hello message */
     bool waves;              /* true if the client takes part in the waves of rollouts */
-    /* True if the client read its configs at `revision` with the same labels as on this connection.
-     * Labels decide which rollout values a client gets. With the same labels it already has the
-     * right values, so they need not be sent again. */
+    /* True if the client had its current labels when it read its configs at `revision`. Labels
+     * decide which values a client gets during a rollout, so such a client already has the right
+     * values, and they are not sent again. */
     bool fresh;
     bool has_reads; /* true if the subscribe message has the field "reads" */
     struct span reads;
@@ -121,7 +122,8 @@ struct push_view_config {
 };
 struct push_view_reader {
     const struct kv *kv;
-    /* world->context is also passed to the callbacks below. */
+    /* The callbacks for resolving references. Their context is also passed to on_lookup and
+     * on_config. */
     const struct config_callbacks *world;
     const struct rollout_view *rollouts;
     const struct delivery_scope *scope;
@@ -160,7 +162,7 @@ struct subscriber_secret_usage {
     /* The subscriber's environment, followed by those that it inherits from. */
     const struct span *levels;
     size_t n_levels;
-    struct span text; /* a prefix or, if `exact`, a key */
+    struct span text; /* the subscribed key prefix, or one key if `exact` is set */
     bool exact;
     struct span named; /* encoded like push_message.named_secrets */
     int64_t since;     /* report the secrets that changed after this revision; must be above 0 */

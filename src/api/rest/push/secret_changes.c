@@ -9,7 +9,7 @@
 struct search {
     const struct subscriber_secret_usage *user;
     struct arena *arena;
-    struct map seen;       /* store keys of the secrets that were examined, by their hash */
+    struct map seen;       /* the store keys of the secrets examined so far, indexed by hash */
     struct secret *record; /* scratch space */
     struct jsonw w;
     int64_t revision;

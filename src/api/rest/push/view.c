@@ -52,8 +52,8 @@ static enum err visit_config(const struct push_view_reader *reader, struct resol
     struct span environment;
     struct jsonw w;
     config_item_load(reader->kv, reader->rollouts, v, reader->scope->environment, &item);
-    /* Omit the rollout's ID unless this client gets the new value. Other clients are not notified
-     * of the rollout, so their copy of the ID would become stale. */
+    /* Omit the rollout's ID if this client still gets the old value. Such a client is not notified
+     * when the rollout changes, so the ID that it holds would become stale. */
     if (!item.mark.staged)
         item.mark.id = 0;
     enum err e = config_item_resolve_references(r, &item);

@@ -282,8 +282,8 @@ static bool has_match(const struct response_writer *t, const struct catalog *c, 
     return false;
 }
 
-/* True if an earlier region already listed this name, so that a list of all regions has it only
- * once. */
+/* True if a region that was listed earlier has a service with this name. A list of all regions'
+ * services uses this to show each name only once. */
 static bool listed_before(const struct response_writer *t, struct span name)
 {
     const struct catalog *c = t->view->catalog;

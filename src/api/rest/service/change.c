@@ -1,6 +1,6 @@
-/* Parses the service registry changes in a transaction: the kinds register, deregister and
- * maintenance, with the same fields as those routes. node/registry plans them, because it knows the
- * caller's address. */
+/* Parses the service registry changes in a transaction. Their kinds are register, deregister and
+ * maintenance, and each has the same fields as the REST route for that operation. The writes are
+ * planned later by node/registry, which knows the caller's address. */
 #include "api/rest/change/change.h"
 #include "api/rest/service/service.h"
 #include "base/check.h"
@@ -21,13 +21,14 @@ static enum service_verb verb_of(const struct jdoc *item)
     return kinds[i].verb;
 }
 
-/* Saves the validation errors, to be reported together with those of the other changes. */
+/* Saves the validation errors of one service registry change. They are reported later, together
+ * with those of the transaction's other changes. */
 static void save_errors(struct change_set *c, size_t at, const struct config_errors *faults,
                         struct arena *arena)
 {
     struct service_changes *s = c->services;
     for (size_t i = 0; i < faults->n && s->n_faults < CHANGE_FAULTS_MAX; i++) {
-        /* Skips the leading slash. */
+        /* Get the field's name from a JSON Pointer such as "/port". */
         const char *member = arena_text(arena, span_from(faults->items[i].pointer, 1));
         s->faults[s->n_faults++] =
             (struct change_error){ ERR_BAD_REQUEST,

@@ -148,9 +148,10 @@ static void grant(struct request_parser *r, struct grant g, const char *verb, st
     CHECK(good);
 }
 
-/* Builds the role of a service that is admitted to the mesh. Outside the default namespace it gets
- * no access to configs or secrets unless the request names them, since services with the same name
- * in different namespaces would otherwise share them. */
+/* Builds the role of a service that is admitted to the mesh. By default, a service may read the
+ * configs and secrets below its own name. A service outside the namespace "default" gets only what
+ * the request names, because it would otherwise share that prefix with a service of the same name
+ * in another namespace. */
 static enum err plan_role(struct request_parser *r)
 {
     struct mesh_rest_request *a = r->ask;

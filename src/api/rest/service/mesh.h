@@ -22,7 +22,7 @@ enum { MESH_TEXT_MAX = 8192 }; /* maximum length of any string in a request */
 /* A parsed request. Omitted fields are empty or 0. */
 struct mesh_rest_request {
     enum mesh_verb verb;
-    struct mesh_name name, caller; /* the request's "service" and "from" fields, parsed */
+    struct mesh_name name, caller; /* the parsed forms of `service` and `from`, below */
     struct span ns, service, from, method, path, after;
     struct span csr, token, chain, signature; /* signature is already base64-decoded */
     struct span domain, root_key, serial;     /* serial is lower-case hex without colons */
