@@ -27,15 +27,14 @@ struct flight {
 };
 
 struct running {
-    /* True if the last proposed step writes "confman/fence", as structural changes such as a new
-     * reference do (core/config/fence.c). Every validated write requires that key to be unchanged,
-     * so the next step must wait until this one is applied. */
+    /* True if the last proposed step writes the fence key (core/config/fence.c). The next step
+     * compares that key, so it must wait until this step is applied. */
     bool fenced;
     int64_t id;
     struct buf from; /* The key at which the search for the batch's next stored step continues. */
     int flying;
     int64_t again_ms; /* the batch is skipped until this time */
-    /* The revision that the batch's header record had when its final state was last proposed. */
+    /* The revision of the batch's header record when we last proposed the batch's final state. */
     int64_t ending_revision;
 };
 

@@ -31,8 +31,8 @@ struct audit {
     uint64_t bytes_max;
     int files;
     enum err err;
-    /* Start of the current one-second window, in which nobody_lines counts the logged failures of
-     * unauthenticated callers. */
+    /* Rate-limits the log lines about unauthenticated callers. `nobody_lines` counts them in the
+     * one-second window that began at `nobody_ms`. */
     int64_t nobody_ms;
     int nobody_lines;
     bool busy, failed;

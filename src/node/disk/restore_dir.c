@@ -191,10 +191,10 @@ static void ignore_file(void *context, const char *name)
     (void)context, (void)name;
 }
 
-/* Replaces the data files in `dir` with those in its RESTORE_REPLACEMENT subdirectory, in three
- * steps. It moves the old files aside, adds the suffix ".ready" to the subdirectory's name, and
- * moves the new files into `dir`. After a crash, any data files in `dir` are therefore new if the
- * suffix is present, and old if the subdirectory does not have it yet. */
+/* Replaces the data files in `dir` with those in its RESTORE_REPLACEMENT subdirectory. It moves the
+ * old files aside, adds ".ready" to the subdirectory's name, and then moves the new files into
+ * `dir`. After a crash, the suffix shows whether the files in `dir` are new (with it) or old
+ * (without it). */
 enum err restore_dir_install_replacement(const char *dir, int64_t now_ms, char *kept, char *why)
 {
     char next[PATH_BYTES], path[PATH_BYTES];

@@ -38,7 +38,8 @@ struct dns_stream {
     struct dns_waiter *waiter; /* the query that waits for a recursor; later ones wait behind it */
 };
 
-/* Where a query came from: a TCP connection, or the datagram at `index` of the batch of `udp`. */
+/* The source of a query: either the TCP connection `stream`, or datagram number `index` of the last
+ * batch that `udp` received. */
 struct dns_client {
     const uint8_t *from; /* the IP address, in 16 bytes */
     struct dns_stream *stream;

@@ -9,7 +9,8 @@
 
 enum {
     GEO_FILE_BYTES_MAX = 512 << 20,
-    /* Limits recompiling the map for new measurements to 1/50 of the elapsed time. */
+    /* Before recompiling the map for new measurements, pause for this many times as long as the
+     * last compilation took. */
     RELEARN_PAUSE_FACTOR = 50,
 };
 
@@ -27,7 +28,8 @@ struct geo_files {
     /* The version of the files (see version_of) at the last tick, and at the last attempt to load
      * them. */
     uint64_t seen, tried;
-    bool busy, learned; /* learned: new measurements since the last compile */
+    /* `learned` is true if new measurements have arrived since the map was last compiled. */
+    bool busy, learned;
     int64_t began_ms, relearn_ms;
     struct geo_rtt_collector learner;
     const char *file; /* the file that the last error message refers to */

@@ -133,7 +133,7 @@ struct doctor_finding {
     struct doctor_finding *next;
 };
 
-/* Checks that could not be made. */
+/* A group of health checks that the doctor could not run, and the reason. */
 struct doctor_gap {
     unsigned checks;                    /* one bit for each enum doctor_check */
     const struct doctor_member *member; /* NULL if the checks concern the whole cluster */

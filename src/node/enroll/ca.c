@@ -461,8 +461,8 @@ static bool has_expired(struct enroll_call *c, struct span certificate)
 }
 
 /* Cross-signs the new CA with the former one, so that peers that trust only the former CA accept
- * the new certificates. This is skipped if the former CA has expired, or if they are accepted
- * anyway. */
+ * the new certificates. Does nothing if the former CA has expired, or if the new certificates
+ * already chain to it. */
 static enum err link_to_former_ca(struct enroll_call *c, const struct enroll_ca *former,
                                   struct new_ca *fresh)
 {

@@ -163,9 +163,9 @@ static bool report(struct renewal *r, int64_t until_s)
     return false;
 }
 
-/* Clears the record in which this member reports its certificate. A CA rotation cannot be finished
- * until the member reports again. The key is kept with an empty value, because a region that has no
- * such keys is treated as not yet added. */
+/* Clears the store key in which this member reports its certificate, so that a CA rotation cannot
+ * finish until the member reports again. The key is emptied and not deleted, because a region
+ * without any such key counts as not yet added. */
 static void withdraw_report(struct node *n)
 {
     struct txn t = { .arena = &n->turn };

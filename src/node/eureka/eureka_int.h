@@ -9,7 +9,8 @@
 #include "node/call/pipeline.h"
 
 enum {
-    /* Interval between samples of the store's revision, which tell how old a change is. */
+    /* Interval between samples of the store's revision. The samples map a revision to its
+     * approximate age. */
     EUREKA_MARK_MS = 10 * 1000,
     /* A list of all services above this size is served from the cache for a while, even if it is
      * stale. */

@@ -175,8 +175,8 @@ static bool has_foreign_owner(struct eureka_query *q, struct span vip)
 }
 
 /* True if the caller may not use the VIP address `vip`, a name under which Eureka clients look up
- * instances. It is refused if another service has `vip` as its name or VIP address, and the caller
- * has no permission to register that service.
+ * instances. That is the case if another service, which the caller may not register, has `vip` as
+ * its name or VIP address.
  *
  * An application that already has `vip` may keep it, unless another service is named `vip` or owns
  * it (see owns_vip). If nobody uses `vip` yet, it is added to q->claimed. */

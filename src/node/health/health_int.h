@@ -21,7 +21,7 @@ struct heartbeat_member {
 enum heartbeat_phase { HEARTBEAT_IDLE, HEARTBEAT_COLLECTING, HEARTBEAT_EXPIRING };
 
 struct heartbeats {
-    int64_t began_ms; /* no heartbeat from before this time is remembered */
+    int64_t began_ms; /* when this member began to record heartbeats */
     struct heartbeat_member members[RAFT_MEMBERS_MAX];
     /* A new leader asks each member how long ago it received each TTL check's last heartbeat. These
      * fields identify the request that this member is answering. */
@@ -81,7 +81,9 @@ struct probers {
     /* The key CATALOG_PROBERS determines which member runs which active checks. This is the last
      * revision of that key that this member has fully processed. */
     int64_t taken;
-    struct buf taken_to; /* Catalog cursor for processing a new assignment of checks to members. */
+    /* Where to continue the scan of the catalog that applies a new assignment of checks to
+     * members. */
+    struct buf taken_to;
     int64_t looked_ms;   /* when the leader last checked which members are alive */
     struct contact contacts[RAFT_MEMBERS_MAX];
 };

@@ -216,10 +216,10 @@ static void dial_redirect(void *context)
 {
     struct probe *p = context;
     const char *why = probe_resolve_target(p);
-    /* The redirect's destination comes from the server's response, so hide it in error messages if
-     * the check's output may show only the HTTP status (`status_only`). probe_resolve_target
-     * updates `status_only` for the destination. If it cannot resolve the destination, the setting
-     * for the redirecting host still applies. */
+    /* If the check's output may not quote the response (`status_only`), do not name the redirect's
+     * destination either, because it comes from that response. probe_resolve_target has set
+     * `status_only` for the destination or, if it could not resolve it, left the value for the
+     * redirecting host. */
     struct span to = p->words.status_only ? SPAN("another address") : p->target.authority;
     if (p->resolving)
         loop_timer_set(p->node->loop, &p->lookup,

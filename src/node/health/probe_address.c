@@ -170,10 +170,9 @@ static const char *find_port_address(const struct probe_owner *o, struct catalog
     return usable || may_probe_home(o) ? NULL : "members do not look at such an address";
 }
 
-/* True if the user root registered the check, and nobody else could have influenced which address
- * is probed. That excludes the destination of a redirect. It also excludes "localhost" on a node
- * that was registered by name: this stands for the node's address, which another user can change
- * without replacing the check. */
+/* True if only the user root can have chosen the address that is probed. Root must have registered
+ * the check, and no redirect may have been followed. A target such as "localhost" does not count on
+ * a node that was registered by name, because another user can change that node's address. */
 static bool target_was_chosen_by_root(const struct probe *p)
 {
     struct catalog_address literal;
@@ -184,10 +183,10 @@ static bool target_was_chosen_by_root(const struct probe *p)
            !(own_host && p->owner.is_named);
 }
 
-/* True if the check's output may quote the response from address `a`. Without this restriction, a
- * user could register a check in order to read any server that this member can reach. The address
- * that the registration request came from is safe. The address that the user declared for the
- * instance or node is not, because it can be anything. */
+/* True if the check's output may quote the response from address `a`. Otherwise a user could
+ * register a check in order to read any server that this member can reach. The address from which
+ * the check was registered is allowed. An address that the user merely declared for the instance or
+ * node is not enough. */
 static bool may_show_response(const struct probe *p, const struct catalog_address *a)
 {
     struct catalog_address source;

@@ -51,8 +51,9 @@ static const struct xds_session_ops session_ops = { .send = send, .may = is_allo
 
 /* ---- pushing ---- */
 
-/* Looks up a host name for xDS. A new client waits for a lookup that has just started, but not for
- * one that has taken longer than RESOLVER_PENDING_MS. */
+/* Looks up a host name for xDS. XDS_HOST_PENDING makes a new client wait for the lookup. It is
+ * returned only during the first RESOLVER_PENDING_MS, so that a slow lookup cannot hold up the
+ * client. */
 static enum xds_host find_host(void *node, struct span name, struct catalog_address *out)
 {
     enum resolver_status status =

@@ -137,8 +137,8 @@ static bool lists_addresses_or_outputs(const struct param *row)
            strcmp(row->name, "log-outputs") == 0;
 }
 
-/* Takes `value` literally, with a warning, if a file or directory of that name exists. Returns true
- * in that case. Earlier releases treated "null", "none" and "~/x" as relative paths, so this
+/* If a file or directory named `value` exists, uses `value` as a literal path, adds a warning and
+ * returns true. Earlier releases treated "null", "none" and "~/x" as relative paths, so this
  * member's files may be stored there. */
 static bool keep_literal_path(struct params *p, const struct param *row, const char *value,
                               const char *where)

@@ -98,8 +98,8 @@ static void refuse_write(struct call *call, enum err e)
         detail = call->rest->service->verb == SERVICE_HEARTBEAT
                      ? "no instance with this ID waits for a heartbeat: register it again"
                      : "no instance is registered with this ID";
-    /* The caller was already authorized for the service that it named, so the denial probably
-     * concerns another service that uses the same ID. */
+    /* The caller has permission for the service that it named. The likely cause of the denial is
+     * that the write would also change another service, which uses the same ID. */
     if (e == ERR_PERMISSION_DENIED && call->rest->service->verb == SERVICE_REGISTER)
         detail = "permission denied: if another service on this host uses this instance ID or "
                  "check ID, choose another ID";
@@ -127,9 +127,9 @@ static void on_registered(struct call *call, enum err e)
     call_answer_http(call, &a);
 }
 
-/* The second write of a registration: sets the TTL check to passing, or removes the check if the
- * registration has no TTL. It is needed because the first write keeps earlier check results, and
- * any checks that the registration omits. */
+/* Makes the second write of a registration, which sets the TTL check to passing, or removes the
+ * check if the registration has no TTL. The first write cannot do this, because it keeps the
+ * results of existing checks and does not remove checks that the registration omits. */
 static void reset_ttl_check(struct call *call, enum err e)
 {
     const struct service_request *s = call->rest->service;

@@ -5,8 +5,9 @@
  * stored as a batch, which the leader applies (node/config/batches.c), and the response is sent
  * when it has finished. A client that does not want to wait polls the batch instead.
  *
- * A plan is worthless if a batch writes the same keys before it takes effect. A request therefore
- * waits until no such batch runs, and starts over if one gets ahead of it. */
+ * The planned changes become outdated if another batch writes the same keys first. A request
+ * therefore waits for such batches to finish, and plans again if another one starts before its
+ * own. */
 #include <stddef.h>
 #include <stdio.h>
 #include "base/check.h"
@@ -633,7 +634,8 @@ static bool step(struct node *n)
     return any;
 }
 
-/* Refuses the requests that wait for a paused batch, as when the store is full. */
+/* Refuses the requests that are queued behind a batch that makes no progress, for example because
+ * the store is full. */
 static void tick(struct node *n)
 {
     struct larges *all = n->state.larges;

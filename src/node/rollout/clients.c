@@ -108,10 +108,10 @@ static bool is_affected(struct client_scan *x, const struct delivery_row *row)
     return *known;
 }
 
-/* True if the health of service instances that `user` registered may count for other users' clients
- * in this rollout. That is always so for an administrator. If the plan lists reporters, `user` must
- * be one of them. Otherwise read permission on one key of the plan is enough, because such a user
- * could report errors to the rollout anyway. */
+/* True if the rollout may judge other users' clients by the health of service instances that `user`
+ * registered. An administrator is always trusted. Any other user must be among the plan's reporters
+ * if it lists any. If it lists none, read permission on one of the plan's keys is enough, because
+ * such a user could report errors to the rollout anyway. */
 static bool may_report_health(void *context, struct span user)
 {
     const struct client_scan *x = context;
@@ -295,10 +295,9 @@ static struct span tagged_error(struct client_scan *x, const struct delivery_row
                                                      &x->arena);
 }
 
-/* True if the clients of `user` belong in this member's client list for a rollout. While the
- * rollout runs, that is true only if it accepts the user's reports. Before it starts, it is true
- * for all users (from cluster version MACHINE_LEVEL_WAVE_LIMITS on), because the labels of every
- * client must be validated. */
+/* True if the census should list the clients of `user`. A running rollout lists only users whose
+ * reports it accepts. Before the rollout starts, all clients are listed so that their labels can be
+ * validated (from cluster version MACHINE_LEVEL_WAVE_LIMITS on). */
 static bool is_listed(const struct client_scan *x, struct span user)
 {
     return rollout_accepts_client_reports_from_user(&x->plan, user) ||

@@ -307,8 +307,8 @@ static void visit_service(struct search *s, struct span ns, const struct catalog
 {
     struct search_item *item = &s->service;
     struct span name = catalog_service_name(service, s->turn);
-    /* Finding the service's name parsed the first instance's record. Count that work against this
-     * search step's budget. */
+    /* catalog_service_name has parsed the first instance's record, so charge its size to this
+     * step's budget. */
     if (service->instances.items[0]->record)
         spend_bytes(s, service->instances.items[0]->record->value_size);
     if (!s->next_instance) {

@@ -11,7 +11,7 @@ uint64_t secrets_seal_key_fingerprint(struct node *n, uint64_t federation)
     uint8_t id[sizeof(federation)], mac[EVP_MAX_MD_SIZE];
     unsigned len = 0;
     uint64_t proof = 0;
-    /* Index of the seal key that decrypts the root keys; by default, of the newest seal key. */
+    /* Use the seal key that encrypts the newest root key, or else the newest seal key. */
     size_t key = 0;
     if (!s->n_keys || seal_read_ring(n, SPAN(SECRET_SEAL), &roots) != ERR_OK)
         return 0;

@@ -83,7 +83,8 @@ void seal_replicate_existing_config(struct node *n)
     (void)!replica_propose_txn(n, &t); /* Ignore errors: the next tick tries again. */
 }
 
-/* True if `own` may hold the only encrypted copy of a seal key. */
+/* True if the local seal configuration `own` has no identical replicated copy, and so may hold the
+ * only encrypted copy of a seal key. */
 static bool is_irreplaceable(struct node *n, const struct kv_version *own)
 {
     struct secret_seal config;
@@ -127,10 +128,9 @@ static bool all_regions_have(const struct node *n, struct span key)
                region_vector_get(region_stable_version_vector(n->machine.region, group), e.origin);
 }
 
-/* True if earlier changes have replicated far enough to allow `verb`. The seal may change only when
- * all regions have the root keys. A root key may be added only when all regions have the last seal
- * change. Otherwise a root key could exist only under a seal key that another home region does not
- * know. */
+/* True if the seal operation `verb` may run now. The seal may change only when all regions have the
+ * root keys, and a root key may be added only when all regions have the last seal change. Otherwise
+ * a region that takes over as the home might be unable to decrypt a root key. */
 bool seal_is_replicated_to_all_regions(struct node *n, enum secret_verb verb)
 {
     struct span prefix = keyring_entry_key_prefix(KEYRING_KEPT, SPAN(SECRET_SEAL_CONFIG), &n->turn);

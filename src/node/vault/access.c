@@ -178,8 +178,9 @@ bool vault_authenticate(struct vault_work *w)
     if (!(access & VAULT_LOCAL))
         w->unproven = authenticate(w);
     if (access & VAULT_OPEN) {
-        /* This route needs no token, so forget any credential in the request's headers. Otherwise a
-         * password login would cache its user as the owner of that unrelated credential. */
+        /* This route needs no token, so discard any credential from the request's headers. If the
+         * route is a password login, its result would otherwise be cached under that unrelated
+         * credential. */
         w->call->caller.said = SPAN_NONE;
         return w->call->http.body.len <= LOGIN_UNPROVEN_BYTES_MAX ||
                vault_check_err(w, ERR_BODY_TOO_LARGE);
