@@ -254,8 +254,7 @@ void dangling_build_error(const struct config_callbacks *world, enum link_kind k
 /* ---- change.c ---- */
 
 struct change *change_set_add_item(struct change_set *c, struct arena *arena);
-void change_set_sort_by_key(struct change_set *c,
-                            struct arena *arena);
+void change_set_sort_by_key(struct change_set *c, struct arena *arena);
 /* True if this write ends the key's active rollout, because it switches a flag off or has now=true.
  * Such a write matters even if it equals the stored value, since some clients have the rollout's
  * value. */

@@ -145,7 +145,7 @@ EAGER(sem_ver)
     return true;
 }
 
-const char *sem_ver_validation_error(const struct rule *rule)
+const char *semver_validation_error(const struct rule *rule)
 {
     struct version version;
     struct fval unused;

@@ -131,8 +131,8 @@ enum step {
     STEP_PEER_CONFIRMED, /* the sender has confirmed this region's proposal */
     STEP_REFUSED,        /* the sender refused our proposal, so it is withdrawn */
     STEP_CONFIRM,        /* confirm the sender's proposal, replacing any pending one */
-    STEP_FORGOTTEN, /* the sender has a proposal of ours that we forgot in a disk rollback */
-    STEP_WITHDRAWN  /* the pending proposal was withdrawn by its proposer */
+    STEP_FORGOTTEN,      /* the sender has a proposal of ours that we forgot in a disk rollback */
+    STEP_WITHDRAWN       /* the pending proposal was withdrawn by its proposer */
 };
 
 static bool same_table(const struct region_table *a, const struct region_table *b,

@@ -4,7 +4,7 @@
 #include "core/watch/watch_int.h"
 
 enum {
-    FILTERS = 4,      /* combinations of no_put and no_delete */
+    FILTERS = 4, /* combinations of no_put and no_delete */
     /* The cost of one binary search in the sorted changes, measured in lookups in the watcher
      * index. */
     SEARCH_COST = 20,
