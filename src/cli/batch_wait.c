@@ -29,8 +29,8 @@ static void print_summary(const json_t *answer)
     putchar('\n');
 }
 
-json_t *batch_request(const struct options *o, const char *method, long long id, const char *verb,
-                      int *status)
+json_t *cli_send_batch_request(const struct options *o, const char *method, long long id,
+                               const char *verb, int *status)
 {
     struct buf path;
     json_t *a;
@@ -55,7 +55,7 @@ int cli_poll_batch_until_finished(const struct options *o, json_t **a)
             fprintf(stderr, "%lld of %lld changes are written\n", n, n + left);
         nanosleep(&pause, NULL);
         json_decref(*a);
-        *a = batch_request(o, "GET", id, "", &status);
+        *a = cli_send_batch_request(o, "GET", id, "", &status);
     }
     if (status != EXIT_DONE)
         return cli_error(status, "the batch continues on the server; see confman batch show %lld",
@@ -69,12 +69,12 @@ int cli_poll_batch_until_finished(const struct options *o, json_t **a)
                      jsonr_get_integer(*a, "changed") + jsonr_get_integer(*a, "left"), id, id);
 }
 
-int cli_send_bulk_write(const struct options *o, struct buf *path, struct span body, bool waits,
-                        json_t **out)
+int cli_send_bulk_write(const struct options *o, struct buf *path, struct span body,
+                        bool long_timeout, json_t **out)
 {
     struct options patient = *o;
     patient.patient = true;
-    path_query(path, "wait", waits || body.len > SMALL_BYTES ? "false" : NULL);
+    path_query(path, "wait", long_timeout || body.len > SMALL_BYTES ? "false" : NULL);
     int status = door_write(&patient, path, body, false, out);
     return status == EXIT_DONE && json_object_get(*out, "state")
                ? cli_poll_batch_until_finished(o, out)

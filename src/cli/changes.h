@@ -13,14 +13,14 @@ void cli_print_change_impact_if_nontrivial(FILE *to, const json_t *answer);
 /* Sends a write that may take more than one transaction, and prints its progress and result. */
 int cli_run_bulk_write(const struct options *o, struct buf *path, struct span body);
 /* Like cli_run_bulk_write, but returns the result in *out instead of printing it. The caller must
- * json_decref *out, which may be NULL. Set `waits` for a request that may take long although its
- * body is small, such as a rollback. */
-int cli_send_bulk_write(const struct options *o, struct buf *path, struct span body, bool waits,
-                        json_t **out);
+ * json_decref *out, which may be NULL. Set `long_timeout` for a request that may take long although
+ * its body is small, such as a rollback. */
+int cli_send_bulk_write(const struct options *o, struct buf *path, struct span body,
+                        bool long_timeout, json_t **out);
 /* Sends a request to /v1/batches/ID, with `verb` appended to the path. The caller must json_decref
  * the result. */
-json_t *batch_request(const struct options *o, const char *method, long long id, const char *verb,
-                      int *status);
+json_t *cli_send_batch_request(const struct options *o, const char *method, long long id,
+                               const char *verb, int *status);
 /* Polls a batch until it is done or stopped. *a holds the batch's state, and is replaced at each
  * poll. */
 int cli_poll_batch_until_finished(const struct options *o, json_t **a);

@@ -162,7 +162,7 @@ static long receive(struct client *c, struct buf *plain)
 /* The usual hints name connection options, which commands such as join do not have. */
 static void print_hint(const struct client *c, const char *why)
 {
-    if (connection_print_unused_context(c->options, why))
+    if (connection_suggest_context_ca(c->options, why))
         return;
     if (!c->options->of || !c->options->of->offline)
         cli_print_error_hint(why);
@@ -791,8 +791,8 @@ int client_ask(struct client *c, const char *path, const struct buf *request)
 
 static int report_old_server(void)
 {
-    return dry_run_report("permissions, and whether the server would accept it; this server has "
-                          "no dry run for the request");
+    return dry_run_print("permissions, and whether the server would accept it; this server has "
+                         "no dry run for the request");
 }
 
 static int await_grpc(struct client *c, bool repeatable)

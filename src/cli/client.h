@@ -99,8 +99,9 @@ int cli_print_http_error(const struct options *o, int http, const char *request_
 
 /* Prints an error and returns EXIT_REFUSED if the deletion would include secrets, encryption keys
  * or CAs. A range that lies entirely within their prefix counts as deliberate, and is allowed. */
-int cli_refuse_delete_of_secret_keys(const struct options *o,
-                                     const struct pb_delete_range_request *m, struct arena *arena);
+int cli_reject_delete_if_range_has_secrets(const struct options *o,
+                                           const struct pb_delete_range_request *m,
+                                           struct arena *arena);
 
 /* Counts the keys in a range. The count is -1 if the caller lacks read permission. */
 int count_keys(const struct options *o, struct span key, struct span end, struct arena *arena,
@@ -122,7 +123,7 @@ void cli_update_session_token(const struct options *o, const struct http_header 
  * With the token, the home region would wait until it has received all of this region's writes. If
  * it has paused replication, for example on a full disk, it would refuse even an emergency
  * write. */
-void cli_drop_unsaved_session_token(const struct options *o);
+void cli_clear_implicit_session_token(const struct options *o);
 /* Deletes a range. Uses several requests if the range has more keys replicated between regions than
  * one transaction can delete. */
 int delete_range(const struct options *o, const struct pb_delete_range_request *m,

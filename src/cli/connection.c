@@ -450,10 +450,10 @@ struct member_list connection_list_members(const struct options *o, struct arena
 
 /* After a refused connection, prints the addresses of the context's other members, if the command
  * has not tried them all. This replaces the usual hint to start a server. */
-bool connection_suggest_other_members(const struct options *o, const char *why)
+bool connection_suggest_other_members(const struct options *o, const char *error)
 {
     const char *members = o->context ? o->context->members : NULL;
-    if (!members || !strstr(why, "Connection refused") ||
+    if (!members || !strstr(error, "Connection refused") ||
         endpoints_include_all(connection_endpoints(o), members, connection_forces_tls(o)))
         return false;
     cli_error(EXIT_DONE, "the members of context %s are %s; name one that runs with --endpoint",
@@ -461,10 +461,10 @@ bool connection_suggest_other_members(const struct options *o, const char *why)
     return true;
 }
 
-bool connection_print_unused_context(const struct options *o, const char *why)
+bool connection_suggest_context_ca(const struct options *o, const char *error)
 {
-    if (!o->unused_context || !(strstr(why, "speaks TLS here") || strstr(why, "or wants TLS") ||
-                                strstr(why, "certificate verify failed")))
+    if (!o->unused_context || !(strstr(error, "speaks TLS here") || strstr(error, "or wants TLS") ||
+                                strstr(error, "certificate verify failed")))
         return false;
     cli_error(EXIT_DONE,
               "context %s does not list this endpoint, so its CA and login were not used. For a "

@@ -29,12 +29,12 @@ bool connection_forces_tls(const struct options *o);
  * list must use TLS if the user's endpoint does. It must also not be a loopback address of a remote
  * member, which would reach a different server on this machine. */
 bool connection_trusts_endpoint(const struct options *o, const char *endpoint);
-/* After a connection has failed for the reason `why`, suggests the context's other members.
+/* After a connection has failed for the reason `error`, suggests the context's other members.
  * Returns false if it has printed nothing. */
-bool connection_suggest_other_members(const struct options *o, const char *why);
-/* After a connection has failed for the reason `why`, points out the current context if its CA
+bool connection_suggest_other_members(const struct options *o, const char *error);
+/* After a connection has failed for the reason `error`, points out the current context if its CA
  * might have prevented the failure. Returns false if it has printed nothing. */
-bool connection_print_unused_context(const struct options *o, const char *why);
+bool connection_suggest_context_ca(const struct options *o, const char *error);
 
 struct member_list {
     const char *addresses, *cluster; /* `cluster` is the cluster's ID */

@@ -60,7 +60,7 @@ static bool is_valid(const json_t *root, char why[JSONR_WHY_MAX])
     return true;
 }
 
-int contexts_open(struct contexts *c, bool to_change, struct arena *arena)
+int contexts_open(struct contexts *c, bool for_writing, struct arena *arena)
 {
     char why[JSONR_WHY_MAX] = "it is too large";
     const char *path = c->file.path;
@@ -68,7 +68,7 @@ int contexts_open(struct contexts *c, bool to_change, struct arena *arena)
     struct stat s;
     c->root = c->all = NULL;
     user_file_resolve_path(&c->file, "contexts", "CONFMAN_CONTEXTS");
-    int status = to_change ? user_file_lock(&c->file) : EXIT_DONE;
+    int status = for_writing ? user_file_lock(&c->file) : EXIT_DONE;
     if (status == EXIT_DONE)
         status = user_file_read(&c->file, arena, &text);
     if (status != EXIT_DONE)
@@ -169,23 +169,23 @@ void contexts_delete(struct contexts *c, const char *name)
     set_extra(c, "clusters", name, NULL);
 }
 
-bool contexts_put(struct contexts *c, const struct context *one)
+bool contexts_put(struct contexts *c, const struct context *context)
 {
     json_t *stored = json_object();
     bool ok = true;
     for (int i = 0; i < TEXTS; i++) {
         const char *text;
-        memcpy(&text, (const char *)one + texts[i].offset, sizeof(text));
+        memcpy(&text, (const char *)context + texts[i].offset, sizeof(text));
         if (text && json_object_set_new(stored, texts[i].name, json_string(text)) != 0)
             ok = false;
     }
-    if (one->timeout_ms % 1000)
-        json_object_set_new(stored, "timeout_ms", json_integer(one->timeout_ms));
-    else if (one->timeout_ms)
-        json_object_set_new(stored, "timeout", json_integer(one->timeout_ms / 1000));
-    if (one->insecure_skip_verify)
+    if (context->timeout_ms % 1000)
+        json_object_set_new(stored, "timeout_ms", json_integer(context->timeout_ms));
+    else if (context->timeout_ms)
+        json_object_set_new(stored, "timeout", json_integer(context->timeout_ms / 1000));
+    if (context->insecure_skip_verify)
         json_object_set_new(stored, "insecure_skip_tls_verify", json_true());
-    set_extra(c, "renewable", one->name, one->login_is_renewable ? one->token : NULL);
-    set_extra(c, "clusters", one->name, one->cluster);
-    return json_object_set_new(c->all, one->name, stored) == 0 && ok;
+    set_extra(c, "renewable", context->name, context->login_is_renewable ? context->token : NULL);
+    set_extra(c, "clusters", context->name, context->cluster);
+    return json_object_set_new(c->all, context->name, stored) == 0 && ok;
 }

@@ -29,9 +29,9 @@ struct contexts {
     json_t *root, *all; /* the whole file, and its "contexts" field */
 };
 
-/* Reads the contexts file, and locks it if to_change is set. Returns an exit status, after printing
- * any error. Call contexts_close even after a failure. */
-int contexts_open(struct contexts *c, bool to_change, struct arena *arena);
+/* Reads the contexts file, and locks it if for_writing is set. Returns an exit status, after
+ * printing any error. Call contexts_close even after a failure. */
+int contexts_open(struct contexts *c, bool for_writing, struct arena *arena);
 int contexts_save(const struct contexts *c, struct arena *arena);
 void contexts_close(struct contexts *c);
 
@@ -42,4 +42,5 @@ const char *contexts_current(const struct contexts *c);
  * exist. */
 struct context *contexts_get(const struct contexts *c, const char *name, struct arena *arena);
 void contexts_delete(struct contexts *c, const char *name);
-bool contexts_put(struct contexts *c, const struct context *one); /* false if a text is not UTF-8 */
+/* False if a text is not UTF-8. */
+bool contexts_put(struct contexts *c, const struct context *context);

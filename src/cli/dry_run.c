@@ -216,9 +216,9 @@ static int report(const char *unchecked, json_t *changes)
     return EXIT_DRY_RUN;
 }
 
-int dry_run_report(const char *unchecked)
+int dry_run_print(const char *skipped_checks)
 {
-    return report(unchecked, NULL);
+    return report(skipped_checks, NULL);
 }
 
 int dry_run_print_server_response(struct span json)

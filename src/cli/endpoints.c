@@ -7,11 +7,11 @@
 #include "cli/message.h"
 #include "cli/verb.h"
 
-bool endpoints_next(const char **list, char one[TCP_ADDRESS_MAX])
+bool endpoints_next(const char **list, char out[TCP_ADDRESS_MAX])
 {
     *list += strspn(*list, ",;");
     size_t n = strcspn(*list, ",;");
-    snprintf(one, TCP_ADDRESS_MAX, "%.*s", (int)n, *list);
+    snprintf(out, TCP_ADDRESS_MAX, "%.*s", (int)n, *list);
     *list += n;
     return n > 0;
 }
@@ -24,12 +24,12 @@ static bool same_address(const struct tcp_address *a, const struct tcp_address *
            strcasecmp(a->host[0] ? a->host : "127.0.0.1", b->host[0] ? b->host : "127.0.0.1") == 0;
 }
 
-bool endpoints_include(const char *list, const char *one, bool tls)
+bool endpoints_include(const char *list, const char *endpoint, bool tls)
 {
     char entry[TCP_ADDRESS_MAX];
     struct tcp_address a, b;
     bool has_tls, needs_tls;
-    if (tcp_parse(one, &a, &has_tls) != ERR_OK)
+    if (tcp_parse(endpoint, &a, &has_tls) != ERR_OK)
         return false;
     while (endpoints_next(&list, entry))
         if (tcp_parse(entry, &b, &needs_tls) == ERR_OK && same_address(&a, &b) &&
@@ -91,21 +91,22 @@ bool endpoints_have_url_credentials(const char *list)
     return false;
 }
 
-int endpoint_validate(const char *one, const char *origin)
+int endpoint_validate(const char *endpoint, const char *origin)
 {
     char with_port[TCP_ADDRESS_MAX + 8];
     struct tcp_address a;
-    if (strncmp(one, "unix", 4) != 0 && strchr(one, '@'))
+    if (strncmp(endpoint, "unix", 4) != 0 && strchr(endpoint, '@'))
         return cli_error(EXIT_USAGE, "an endpoint must not contain a user or a password: use "
                                      "--user or `confman login`");
-    if (tcp_parse(one, &a, NULL) == ERR_OK)
+    if (tcp_parse(endpoint, &a, NULL) == ERR_OK)
         return EXIT_DONE;
-    snprintf(with_port, sizeof(with_port), "%s:2379", one);
-    if (one[0] && tcp_parse(with_port, &a, NULL) == ERR_OK && a.port[0] && !strchr(a.host, '/'))
+    snprintf(with_port, sizeof(with_port), "%s:2379", endpoint);
+    if (endpoint[0] && tcp_parse(with_port, &a, NULL) == ERR_OK && a.port[0] &&
+        !strchr(a.host, '/'))
         return cli_error(EXIT_USAGE, "%s: \"%s\" has no port; write HOST:PORT, such as %s", origin,
-                         one, with_port);
+                         endpoint, with_port);
     return cli_error(EXIT_USAGE, "%s: \"%s\" is not HOST:PORT, https://HOST:PORT or unix:PATH",
-                     origin, one);
+                     origin, endpoint);
 }
 
 int endpoints_validate(const char *list, const char *origin)

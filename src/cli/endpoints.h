@@ -3,13 +3,13 @@
 #include <stdbool.h>
 #include "io/tcp/tcp.h"
 
-/* Copies the next address to `one` and advances *list. Returns false at the end. */
-bool endpoints_next(const char **list, char one[TCP_ADDRESS_MAX]);
+/* Copies the next address to `out` and advances *list. Returns false at the end. */
+bool endpoints_next(const char **list, char out[TCP_ADDRESS_MAX]);
 
-/* True if the list contains the address `one`. Hosts are compared as text, and never resolved. An
- * https:// entry matches only a connection with TLS. `tls` means that the options turn on TLS for
- * every address. */
-bool endpoints_include(const char *list, const char *one, bool tls);
+/* True if the list contains the address `endpoint`. Hosts are compared as text, and never resolved.
+ * An https:// entry matches only a connection with TLS. `tls` means that the options turn on TLS
+ * for every address. */
+bool endpoints_include(const char *list, const char *endpoint, bool tls);
 /* True if the list contains every address in `others`. False if `others` is empty. */
 bool endpoints_include_all(const char *list, const char *others, bool tls);
 /* True if the lists have an address in common, whether or not it uses TLS. */
@@ -31,7 +31,7 @@ bool endpoint_is_first_failure(const char *endpoint);
 
 /* Prints an error and returns EXIT_USAGE if the address is malformed. `origin` says where it was
  * given, such as "--endpoint". */
-int endpoint_validate(const char *one, const char *origin);
+int endpoint_validate(const char *endpoint, const char *origin);
 /* Prints an error and returns EXIT_USAGE if the list has no usable address. If only some are
  * malformed, the client reports and skips them later. */
 int endpoints_validate(const char *list, const char *origin);

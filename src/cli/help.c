@@ -47,7 +47,7 @@ static void print_row(const char *name, const char *text, size_t column)
 
 /* ---- all commands ---- */
 
-void help_print_overview(const struct cli_command *const *all)
+void help_print_overview(const struct cli_command *const *commands)
 {
     static const char *const headings[] = {
         [GROUP_CONFIGS] = "Configs",       [GROUP_FEATURES] = "Flags, secrets, services",
@@ -58,12 +58,12 @@ void help_print_overview(const struct cli_command *const *all)
          "  confman server                                     # its data is in ./data\n"
          "  confman config set app/timeout 30 --type number    # in another terminal\n"
          "  confman config get app/timeout");
-    for (size_t i = 0; all[i]; i++) {
-        if (i == 0 || all[i]->group != all[i - 1]->group) {
+    for (size_t i = 0; commands[i]; i++) {
+        if (i == 0 || commands[i]->group != commands[i - 1]->group) {
             putchar('\n');
-            terminal_print_heading(headings[all[i]->group]);
+            terminal_print_heading(headings[commands[i]->group]);
         }
-        print_row(all[i]->name, all[i]->summary, 20);
+        print_row(commands[i]->name, commands[i]->summary, 20);
     }
     puts("\nconfman help COMMAND [VERB], or -h after either, shows more.\n"
          "--endpoint HOST:PORT, or CONFMAN_ENDPOINT, chooses the server (127.0.0.1:2379).");
@@ -270,7 +270,7 @@ static void page_command(const struct cli_command *c)
     each_option(&s, page_option);
 }
 
-void help_print_markdown(const struct cli_command *const *all)
+void help_print_markdown(const struct cli_command *const *commands)
 {
     puts("# Command line\n\n"
          "Generated from the tables in `src/cli/cmd` by `make docs`.\n\n"
@@ -294,9 +294,9 @@ void help_print_markdown(const struct cli_command *const *all)
          "These options and `--environment` may also come before the command. A name in "
          "parentheses, such as CONFMAN_TOKEN, is an environment variable that sets the option.\n");
     each_option(&globals, page_option);
-    for (; *all; all++)
-        if ((*all)->verbs)
-            page_command(*all);
+    for (; *commands; commands++)
+        if ((*commands)->verbs)
+            page_command(*commands);
 }
 
 /* Prints text for a man page, escaping hyphens and backslashes (man(7)). */
@@ -321,22 +321,22 @@ static void man_entry(const char *command, const char *usage, const char *text)
     printf(".\n");
 }
 
-void help_print_man(const struct cli_command *const *all)
+void help_print_man(const struct cli_command *const *commands)
 {
     printf(".SH COMMANDS\nEach lists its options with \\fB\\-\\-help\\fR.\n");
-    for (; *all; all++)
-        for (const struct cli_verb *v = (*all)->verbs; v && v->usage; v++)
-            man_entry((*all)->name, v->usage, v->text ? v->text : (*all)->text);
+    for (; *commands; commands++)
+        for (const struct cli_verb *v = (*commands)->verbs; v && v->usage; v++)
+            man_entry((*commands)->name, v->usage, v->text ? v->text : (*commands)->text);
 }
 
 /* ---- the tables, for tests ---- */
 
-void help_print_commands_tsv(const struct cli_command *const *all)
+void help_print_commands_tsv(const struct cli_command *const *commands)
 {
     static const char *const effects[] = { "reads", "writes", "destroys" };
-    for (; *all; all++)
-        for (const struct cli_verb *v = (*all)->verbs; v && v->usage; v++) {
-            printf("%s%s%.*s\t%s\t%d\t%d\t", (*all)->name, verb_name_length(v) ? " " : "",
+    for (; *commands; commands++)
+        for (const struct cli_verb *v = (*commands)->verbs; v && v->usage; v++) {
+            printf("%s%s%.*s\t%s\t%d\t%d\t", (*commands)->name, verb_name_length(v) ? " " : "",
                    verb_name_length(v), v->usage, effects[v->effect],
                    verb_uses_global_option(v, "dry-run"), verb_uses_global_option(v, "yes"));
             for (int i = 0; i < VERB_OPTIONS_MAX && v->options[i]; i++)

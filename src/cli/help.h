@@ -4,14 +4,14 @@
 #include "cli/verb.h"
 
 int cli_print_version(bool json);
-/* Prints the overview of the commands in `all`, a NULL-terminated array. */
-void help_print_overview(const struct cli_command *const *all);
-void help_print_markdown(const struct cli_command *const *all);
-void help_print_man(const struct cli_command *const *all);
+/* Prints the overview of the commands in `commands`, a NULL-terminated array. */
+void help_print_overview(const struct cli_command *const *commands);
+void help_print_markdown(const struct cli_command *const *commands);
+void help_print_man(const struct cli_command *const *commands);
 /* Prints help for the subcommands whose names start with `words`, or for all subcommands if none
  * matches. */
 void help_print_command(const struct cli_command *c, const char *const *words, int n);
 /* Prints one line for each subcommand, with these fields separated by tabs: name, effect, whether
  * it takes --dry-run, whether it takes --yes, and options. An option that takes a value ends with
  * "=". */
-void help_print_commands_tsv(const struct cli_command *const *all);
+void help_print_commands_tsv(const struct cli_command *const *commands);

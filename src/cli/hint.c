@@ -28,25 +28,25 @@ static const struct {
       "is used only for the endpoints that confman context list shows" },
 };
 
-void cli_print_error_hint(const char *said)
+void cli_print_error_hint(const char *message)
 {
     for (size_t i = 0; i < sizeof(hints) / sizeof(hints[0]); i++) {
-        if (strstr(said, hints[i].said)) {
+        if (strstr(message, hints[i].said)) {
             cli_error(EXIT_DONE, "%s", hints[i].hint);
             return;
         }
     }
 }
 
-/* Prints hints if the error message `said` suggests that `confman join` was given the wrong port. A
- * member's peer port requires a client certificate, and may reset the connection without a message.
- * A member's metrics port does not use TLS, so the handshake fails. */
-void cli_print_join_error_hint(const char *said)
+/* Prints hints if the error message `message` suggests that `confman join` was given the wrong
+ * port. A member's peer port requires a client certificate, and may reset the connection without a
+ * message. A member's metrics port does not use TLS, so the handshake fails. */
+void cli_print_join_error_hint(const char *message)
 {
-    if (!said[0] || strstr(said, "certificate required") || strstr(said, "wrong version number") ||
-        strstr(said, "during the handshake"))
+    if (!message[0] || strstr(message, "certificate required") ||
+        strstr(message, "wrong version number") || strstr(message, "during the handshake"))
         cli_error(EXIT_DONE, "this may be a member's peer or metrics port; --server needs a "
                              "client address, by default with port 2379");
-    if (!said[0] || strstr(said, "certificate required"))
+    if (!message[0] || strstr(message, "certificate required"))
         cli_error(EXIT_DONE, "if the members require client certificates, add --cert and --key");
 }

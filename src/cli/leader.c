@@ -169,11 +169,11 @@ static bool is_slow_with_leader(const struct options *o, const char *endpoint)
 }
 
 bool endpoints_skip_unresponsive(const struct options *o, const char **list,
-                                 char one[TCP_ADDRESS_MAX])
+                                 char out[TCP_ADDRESS_MAX])
 {
     char page[READINESS_BYTES_MAX] = "", next[TCP_ADDRESS_MAX], other[TCP_ADDRESS_MAX];
     const char *after_other = NULL;
-    if (!**list || probe_member(o, one) != PROBE_SILENT)
+    if (!**list || probe_member(o, out) != PROBE_SILENT)
         return false;
     for (const char *rest = *list; !names_leader(page) && endpoints_next(&rest, next);) {
         endpoint_fetch_readiness_page(o, next, page);
@@ -182,21 +182,21 @@ bool endpoints_skip_unresponsive(const struct options *o, const char **list,
             after_other = rest;
         }
     }
-    if (!after_other || (!names_leader(page) && is_slow_with_leader(o, one)))
+    if (!after_other || (!names_leader(page) && is_slow_with_leader(o, out)))
         return false;
-    if (!cli_errors_are_muted() && endpoint_is_first_failure(one))
-        cli_error(EXIT_DONE, "%s: this member does not answer; using %s", one, other);
-    memcpy(one, other, sizeof(other));
+    if (!cli_errors_are_muted() && endpoint_is_first_failure(out))
+        cli_error(EXIT_DONE, "%s: this member does not answer; using %s", out, other);
+    memcpy(out, other, sizeof(other));
     *list = after_other;
     return true;
 }
 
 bool endpoints_find_one_with_leader(const struct options *o, enum err reason, const char **list,
-                                    char one[TCP_ADDRESS_MAX])
+                                    char out[TCP_ADDRESS_MAX])
 {
     char page[READINESS_BYTES_MAX];
-    for (const char *rest = *list; endpoints_next(&rest, one);) {
-        endpoint_fetch_readiness_page(o, one, page);
+    for (const char *rest = *list; endpoints_next(&rest, out);) {
+        endpoint_fetch_readiness_page(o, out, page);
         if (names_leader(page) && (reason == ERR_NO_LEADER || !is_not_ready(page))) {
             *list = rest;
             return true;

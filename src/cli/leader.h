@@ -27,18 +27,18 @@ bool endpoint_is_in_expected_cluster(const struct options *o, const char *endpoi
 bool endpoint_reports_no_leader(const struct options *o, const char *endpoint);
 /* Returns ERR_NO_LEADER or ERR_UNHEALTHY (not ready) if the member reports that, else ERR_OK. */
 enum err endpoint_check_readiness(const struct options *o, const char *endpoint);
-/* Replaces the endpoint `one` if it does not answer a short readiness probe. The choices, from best
- * to worst, are: an endpoint in *list that has a leader; `one` itself, if it reports a leader
+/* Replaces the endpoint `out` if it does not answer a short readiness probe. The choices, from best
+ * to worst, are: an endpoint in *list that has a leader; `out` itself, if it reports a leader
  * within the full --timeout; the first endpoint in *list that answers at all.
  *
- * If a replacement is picked, copies it to `one`, advances *list past it, prints a warning and
+ * If a replacement is picked, copies it to `out`, advances *list past it, prints a warning and
  * returns true. */
 bool endpoints_skip_unresponsive(const struct options *o, const char **list,
-                                 char one[TCP_ADDRESS_MAX]);
-/* Copies the first endpoint in *list that has a leader to `one`, and advances *list past it.
+                                 char out[TCP_ADDRESS_MAX]);
+/* Copies the first endpoint in *list that has a leader to `out`, and advances *list past it.
  * Returns false if there is none. If `reason` is ERR_UNHEALTHY, the endpoint must also be ready. */
 bool endpoints_find_one_with_leader(const struct options *o, enum err reason, const char **list,
-                                    char one[TCP_ADDRESS_MAX]);
+                                    char out[TCP_ADDRESS_MAX]);
 
 /* Both functions return ERR_NO_LEADER or ERR_UNHEALTHY if the response has that error and the
  * request certainly had no effect. Otherwise they return ERR_OK. */

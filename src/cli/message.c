@@ -9,10 +9,10 @@
 
 static bool hushed;
 
-bool cli_mute_errors(bool hush)
+bool cli_mute_errors(bool mute)
 {
     bool before = hushed;
-    hushed = hush;
+    hushed = mute;
     return before;
 }
 
@@ -50,9 +50,9 @@ void cli_print_error_detail(const char *format, ...)
 
 static const char *subject;
 
-void cli_set_error_prefix(const char *what)
+void cli_set_error_prefix(const char *prefix)
 {
-    subject = what;
+    subject = prefix;
 }
 
 bool cli_has_error_prefix(void)

@@ -10,14 +10,14 @@ int cli_error(int status, const char *format, ...) __attribute__((format(printf,
 int cli_report_malformed_response(void);
 /* Prints an indented line below a message of cli_error. */
 void cli_print_error_detail(const char *format, ...) __attribute__((format(printf, 1, 2)));
-bool cli_mute_errors(bool hush); /* suppresses error messages; returns the previous setting */
+bool cli_mute_errors(bool mute); /* suppresses error messages; returns the previous setting */
 bool cli_errors_are_muted(void);
 struct buf;
 /* also appends error messages to `copy`; NULL stops it */
 void cli_capture_errors(struct buf *copy);
 /* prefixes error messages with this text; NULL clears it */
-void cli_set_error_prefix(const char *what);
+void cli_set_error_prefix(const char *prefix);
 bool cli_has_error_prefix(void);
-/* Prints a hint on what to do about the error message `said`, if one is known. */
-void cli_print_error_hint(const char *said);
-void cli_print_join_error_hint(const char *said);
+/* Prints a hint on what to do about the error message `message`, if one is known. */
+void cli_print_error_hint(const char *message);
+void cli_print_join_error_hint(const char *message);

@@ -70,13 +70,13 @@ int argv_count_leading_global_options(int argc, char **argv);
 void argv_move_command_to_front(char **argv, int leading);
 /* The name of the option that a word such as --limit=3 or -e stands for, or NULL. The result is
  * valid until the next call. */
-const char *option_name_from_arg(const char *word);
+const char *option_name_from_arg(const char *arg);
 /* For a short option with an attached value, such as -eprod or -ojson, returns the option's long
  * name. Returns NULL for any other word. */
-const char *option_long_name_from_short_arg(const char *word);
-/* If `word` is a global option mistyped with one dash, such as -json or -env, returns the option's
+const char *option_long_name_from_short_arg(const char *arg);
+/* If `arg` is a global option mistyped with one dash, such as -json or -env, returns the option's
  * name. Otherwise returns NULL. */
-const char *option_find_single_dash_typo(const char *word);
+const char *option_find_single_dash_typo(const char *arg);
 char option_short_letter_for_name(
     const char *name); /* returns the letter of an option's short form, or 0 */
 /* Finds an option by name, among the global options and those of all the command's verbs. Returns

@@ -67,8 +67,9 @@ static int count_included(const struct options *o, const struct pb_delete_range_
     return count_keys(o, start, end, arena, count);
 }
 
-int cli_refuse_delete_of_secret_keys(const struct options *o,
-                                     const struct pb_delete_range_request *m, struct arena *arena)
+int cli_reject_delete_if_range_has_secrets(const struct options *o,
+                                           const struct pb_delete_range_request *m,
+                                           struct arena *arena)
 {
     for (size_t i = 0; i < sizeof(protected_keys) / sizeof(*protected_keys); i++) {
         int64_t count;
@@ -84,8 +85,8 @@ int cli_refuse_delete_of_secret_keys(const struct options *o,
     return EXIT_DONE;
 }
 
-int cli_refuse_overwrite_of_secret_keys(const struct options *o, struct span key, struct span end,
-                                        struct arena *arena)
+int cli_reject_write_if_range_has_secrets(const struct options *o, struct span key, struct span end,
+                                          struct arena *arena)
 {
     const struct pb_delete_range_request range = { .key = key, .range_end = end };
     for (size_t i = 0; i < sizeof(protected_keys) / sizeof(*protected_keys); i++) {

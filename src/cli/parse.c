@@ -88,16 +88,16 @@ static const char *const short_forms[][2] = {
 };
 enum { SHORT_FORMS = sizeof(short_forms) / sizeof(short_forms[0]) };
 
-const char *option_name_from_arg(const char *word)
+const char *option_name_from_arg(const char *arg)
 {
     static char name[NAME_BYTES];
-    size_t n = strcspn(word, "=");
+    size_t n = strcspn(arg, "=");
     for (int i = 0; i < SHORT_FORMS; i++)
-        if (n == 2 && strncmp(word, short_forms[i][0], 2) == 0)
+        if (n == 2 && strncmp(arg, short_forms[i][0], 2) == 0)
             return short_forms[i][1];
-    if (strncmp(word, "--", 2) != 0 || !word[2])
+    if (strncmp(arg, "--", 2) != 0 || !arg[2])
         return NULL;
-    snprintf(name, sizeof(name), "%.*s", (int)n - 2, word + 2);
+    snprintf(name, sizeof(name), "%.*s", (int)n - 2, arg + 2);
     return name;
 }
 
@@ -136,16 +136,16 @@ static const char *find_long_option(const struct cli_verb *verb, const char *wor
     return n > 2 && strncmp(word + 1, "env", 3) == 0 ? "environment" : NULL;
 }
 
-const char *option_find_single_dash_typo(const char *word)
+const char *option_find_single_dash_typo(const char *arg)
 {
-    return word[0] == '-' ? find_long_option(NULL, word) : NULL;
+    return arg[0] == '-' ? find_long_option(NULL, arg) : NULL;
 }
 
-const char *option_long_name_from_short_arg(const char *word)
+const char *option_long_name_from_short_arg(const char *arg)
 {
-    if (word[0] != '-' || !word[1] || !word[2] || word[2] == '=' || find_long_option(NULL, word))
+    if (arg[0] != '-' || !arg[1] || !arg[2] || arg[2] == '=' || find_long_option(NULL, arg))
         return NULL;
-    return word[1] == 'o' ? "output" : word[1] == 'e' ? "environment" : NULL;
+    return arg[1] == 'o' ? "output" : arg[1] == 'e' ? "environment" : NULL;
 }
 
 int argv_count_leading_global_options(int argc, char **argv)
@@ -425,7 +425,7 @@ static int add_dashed_word(struct parser *p, const char *word)
     const struct options *o = p->out;
     const char *name = option_name_from_arg(word);
     bool known = name && option_lookup(o->of, name), help = strcmp(word, "-h") == 0;
-    bool value_due = o->verb && verb_arg_at_position_is_value(o->verb, o->n_args);
+    bool value_due = o->verb && verb_arg_may_start_with_dash(o->verb, o->n_args);
     bool has_value =
         known && option_lookup(o->of, name)->value && !word[2] && p->left && p->words[0][0] != '-';
     if (help && value_due)

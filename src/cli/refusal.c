@@ -110,7 +110,7 @@ void cli_describe_failed_command(const struct options *o, struct buf *out)
     int n = verb_name_length(o->verb);
     buf_format(out, "%s%s%.*s", o->of->name, n ? " " : "", n, o->verb->usage);
     for (int i = 0; i < o->n_args; i++)
-        if (is_identifier(verb_usage_text_from_word_index(o->verb, i)))
+        if (is_identifier(verb_get_usage_suffix(o->verb, i)))
             buf_format(out, " %.*s%s", public_length(o, o->args[i]), o->args[i],
                        is_cut_name(o, o->args[i]) ? ":..." : "");
     for (size_t i = 0; i < sizeof(scopes) / sizeof(*scopes); i++) {

@@ -181,7 +181,7 @@ static void print_aligned(const struct table *t)
 
 /* ---- rows ---- */
 
-struct table *table_open(const struct column *columns, const char *pipe_heading)
+struct table *table_open(const struct column *columns, const char *header_if_piped)
 {
     struct table *t = mem_zero(&cli_heap, sizeof(*t));
     t->columns = columns;
@@ -191,8 +191,8 @@ struct table *table_open(const struct column *columns, const char *pipe_heading)
     }
     buf_open(&t->cells, &cli_heap);
     if (!terminal_stdout_is_tty()) {
-        if (pipe_heading)
-            print_pipe_heading(columns, pipe_heading);
+        if (header_if_piped)
+            print_pipe_heading(columns, header_if_piped);
         return t;
     }
     t->utf8 = newlocale(LC_CTYPE_MASK, "C.UTF-8", (locale_t)0);
@@ -281,10 +281,10 @@ void table_close(struct table *t)
     mem_free(&cli_heap, t, sizeof(*t));
 }
 
-void table_print(const struct column *columns, const char *pipe_heading, const json_t *items,
+void table_print(const struct column *columns, const char *header_if_piped, const json_t *items,
                  void (*cells)(struct table *t, const json_t *item))
 {
-    struct table *t = table_open(columns, pipe_heading);
+    struct table *t = table_open(columns, header_if_piped);
     for (size_t i = 0; i < json_array_size(items); i++) {
         if (cells)
             cells(t, json_array_get(items, i));

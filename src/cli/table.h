@@ -39,8 +39,8 @@ struct table;
 #define TABLE_HEADINGS ""
 
 /* Starts a table. `columns` ends with an empty entry. Output to a pipe begins with the line
- * pipe_heading, unless that is NULL. */
-struct table *table_open(const struct column *columns, const char *pipe_heading);
+ * header_if_piped, unless that is NULL. */
+struct table *table_open(const struct column *columns, const char *header_if_piped);
 /* Each of these functions fills the row's next column whose `field` is NULL. Cells that are not
  * filled stay empty. */
 void table_add_cell(struct table *t, const char *format, ...) __attribute__((format(printf, 2, 3)));
@@ -53,7 +53,7 @@ void table_end_row(struct table *t, const json_t *item);
 /* Prints the rows that were buffered for a terminal, and frees the table. t may be NULL. */
 void table_close(struct table *t);
 /* Prints a table with a row for each item of a JSON array. `cells` may be NULL. */
-void table_print(const struct column *columns, const char *pipe_heading, const json_t *items,
+void table_print(const struct column *columns, const char *header_if_piped, const json_t *items,
                  void (*cells)(struct table *t, const json_t *item));
 /* Like table_print, for a single item. */
 void table_print_one(const struct column *columns, const json_t *item,

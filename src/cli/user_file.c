@@ -77,7 +77,7 @@ int user_file_lock(struct user_file *f)
         return cli_error(EXIT_REFUSED, "there is no directory for contexts and logins; set HOME "
                                        "or XDG_CONFIG_HOME");
     if (dry_run_is_active())
-        return dry_run_report("whether the file can be written");
+        return dry_run_print("whether the file can be written");
     make_parents(f->path);
     snprintf(path, sizeof(path), "%s.lock", f->path);
     for (int waited_ms = 0; waited_ms < USER_FILE_LOCK_WAIT_S * 1000; waited_ms += LOCK_PAUSE_MS) {

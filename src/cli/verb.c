@@ -43,10 +43,10 @@ int verb_name_length(const struct cli_verb *v)
     return (int)n;
 }
 
-const char *verb_usage_text_from_word_index(const struct cli_verb *v, int position)
+const char *verb_get_usage_suffix(const struct cli_verb *v, int word_index)
 {
     const char *word = v->usage;
-    for (int i = 0; i < position; i++)
+    for (int i = 0; i < word_index; i++)
         word = next_word(word);
     return word;
 }
@@ -67,7 +67,7 @@ void verb_get_arg_count_range(const struct cli_verb *v, int *min, int *max)
     }
 }
 
-bool verb_arg_at_position_is_value(const struct cli_verb *v, int position)
+bool verb_arg_may_start_with_dash(const struct cli_verb *v, int position)
 {
     const char *word = v->usage;
     int min, max;

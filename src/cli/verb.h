@@ -107,13 +107,13 @@ bool space_separated_list_contains(const char *list, const char *word);
 
 /* The length of the verb's name at the start of its usage; 0 if it has none. */
 int verb_name_length(const struct cli_verb *v);
-/* Returns the rest of the usage string, starting at word number `position`, or "" if it has fewer
+/* Returns the rest of the usage string, starting at word number `word_index`, or "" if it has fewer
  * words. */
-const char *verb_usage_text_from_word_index(const struct cli_verb *v, int position);
+const char *verb_get_usage_suffix(const struct cli_verb *v, int word_index);
 /* The least and the greatest number of arguments, including the words of the name. */
 void verb_get_arg_count_range(const struct cli_verb *v, int *min, int *max);
 /* True if the argument at this position is a value, which may start with a dash. */
-bool verb_arg_at_position_is_value(const struct cli_verb *v, int position);
+bool verb_arg_may_start_with_dash(const struct cli_verb *v, int position);
 /* True if the first `n` typed words agree with the verb's name, even if either has more words than
  * the other. For example, "quota" matches the verb "quota set". */
 bool verb_name_matches_leading_words(const struct cli_verb *v, const char *const *words, int n);

@@ -32,8 +32,8 @@ static struct service_mesh_policy *read_policy(struct confman_service *s, const 
     if (!p->has_traffic)
         mesh_default_traffic_config(p->name, arena, &p->traffic);
     p->has_callers = callers.len && p->domain.len &&
-                     mesh_parse_caller_rules(&(struct mesh_reader){ .arena = arena }, callers,
-                                             p->name.ns, false, &p->callers);
+                     mesh_parse_allowed_callers(&(struct mesh_reader){ .arena = arena }, callers,
+                                                p->name.ns, false, &p->callers);
     return p;
 }
 

@@ -119,7 +119,7 @@ static const char *read_token(struct agent *a, const char *name, struct arena *a
         return arena_format(arena, "--%s %s: %s", name, path, strerror(errno));
     while (out->len && out->data[out->len - 1] <= ' ')
         out->len--;
-    return out->len && consul_is_valid_token_text(*out)
+    return out->len && consul_token_is_valid_header_value(*out)
                ? NULL
                : arena_format(arena, "--%s %s: the file must hold one token", name, path);
 }
@@ -173,7 +173,7 @@ static bool read_node(struct agent *a)
     struct catalog_address ip;
     (void)!gethostname(host, sizeof(host) - 1);
     a->node = arena_copy(a->arena, span_text(option_text_or(a->options, "node-name", host)));
-    if (!consul_is_node_name(a->node) || !consul_is_valid_token_text(a->node))
+    if (!consul_is_node_name(a->node) || !consul_token_is_valid_header_value(a->node))
         return USAGE_ERROR(
             "--node-name must be 1 to 256 ASCII characters without spaces or slashes");
     if (!address)

@@ -86,7 +86,7 @@ static void set_status(struct agent_registration *e, enum catalog_status status,
         e->critical_ms = loop_now_ms(e->agent->loop);
         e->status = status;
         if (!e->is.check.target.len)
-            agent_save_failing_ttl_checks(e->agent);
+            agent_save_ttl_check_statuses(e->agent);
     }
     e->status_unsent = true;
     buf_reset(&e->output);

@@ -144,7 +144,7 @@ void agent_start_serving_clients(struct agent *a)
     if (!a->udp)
         return;
     loop_watch(a->loop, a->dns_fd, LOOP_READ, on_connection, a);
-    loop_watch(a->loop, udp_fd(a->udp), LOOP_READ, agent_dns_receive, a);
+    loop_watch(a->loop, udp_fd(a->udp), LOOP_READ, agent_dns_on_udp_readable, a);
 }
 
 static void close_listener(struct agent *a, int *fd)

@@ -312,7 +312,7 @@ static void start(struct dns_query *q)
     respond_with_code(q, DNS_SERVFAIL);
 }
 
-void agent_dns_receive(void *agent, int fd, int events)
+void agent_dns_on_udp_readable(void *agent, int fd, int events)
 {
     struct agent *a = agent;
     struct udp_datagram *batch;

@@ -48,22 +48,23 @@ static bool service_differs(const struct agent_registration *e, const struct jdo
            differs(jdoc_get(expected, "Tags"), jdoc_get(listed, "Tags"));
 }
 
-void agent_drift_resync_service_if_changed(struct agent_registration *e, const struct jdoc *listed)
+void agent_resync_service_if_catalog_differs(struct agent_registration *e,
+                                             const struct jdoc *catalog_copy)
 {
-    const struct jdoc *tags = jdoc_get_typed(listed, "Tags", JDOC_ARRAY);
+    const struct jdoc *tags = jdoc_get_typed(catalog_copy, "Tags", JDOC_ARRAY);
     /* With EnableTagOverride, others may change the service's tags in the catalog. Keep those tags
      * if the agent resends an unchanged definition to repair the catalog, but not if it sends a new
      * definition. */
     bool is_new = e->unsent && !e->kept_tags.len;
-    e->unsent = e->unsent || !listed || service_differs(e, listed);
-    if (listed && !span_equal(jdoc_get_text(listed, "Service"), e->is.service.name))
-        maintenance_on_service_rename(e->agent, e->is.id);
+    e->unsent = e->unsent || !catalog_copy || service_differs(e, catalog_copy);
+    if (catalog_copy && !span_equal(jdoc_get_text(catalog_copy, "Service"), e->is.service.name))
+        maintenance_mode_on_service_rename(e->agent, e->is.id);
     buf_reset(&e->kept_tags);
     if (e->unsent && !is_new && tags && e->is.service.tag_override)
         buf_span(&e->kept_tags, jdoc_serialize(tags, &e->agent->sync.arena));
 }
 
-struct consul_definition agent_drift_build_repair_definition(const struct agent_registration *e)
+struct consul_definition agent_build_service_definition_for_sync(const struct agent_registration *e)
 {
     struct consul_definition d = e->is;
     const struct jdoc *tags = e->kept_tags.len ? parse(e->agent, buf_all(&e->kept_tags)) : NULL;
@@ -77,16 +78,18 @@ struct consul_definition agent_drift_build_repair_definition(const struct agent_
     return d;
 }
 
-bool agent_drift_health_check_differs(const struct agent_registration *e, const struct jdoc *listed)
+bool agent_check_differs_from_catalog(const struct agent_registration *e,
+                                      const struct jdoc *catalog_copy)
 {
-    return !listed || !span_equal(jdoc_get_text(listed, "ServiceID"), e->is.service_id) ||
-           !span_equal(jdoc_get_text(listed, "Name"), e->is.check.name) ||
-           !span_equal(jdoc_get_text(listed, "Notes"), e->is.check.notes) ||
-           !span_equal(jdoc_get_text(listed, "Type"), e->is.check.type);
+    return !catalog_copy ||
+           !span_equal(jdoc_get_text(catalog_copy, "ServiceID"), e->is.service_id) ||
+           !span_equal(jdoc_get_text(catalog_copy, "Name"), e->is.check.name) ||
+           !span_equal(jdoc_get_text(catalog_copy, "Notes"), e->is.check.notes) ||
+           !span_equal(jdoc_get_text(catalog_copy, "Type"), e->is.check.type);
 }
 
-bool agent_drift_node_meta_differs(struct agent *a, struct span registration,
-                                   const struct jdoc *self)
+bool agent_node_meta_differs_from_catalog(struct agent *a, struct span registration,
+                                          const struct jdoc *server_response)
 {
-    return differs(jdoc_get(parse(a, registration), "NodeMeta"), jdoc_get(self, "Meta"));
+    return differs(jdoc_get(parse(a, registration), "NodeMeta"), jdoc_get(server_response, "Meta"));
 }

@@ -380,7 +380,7 @@ static void restore_failures(struct agent *a, struct arena *arena)
     }
 }
 
-void agent_save_failing_ttl_checks(struct agent *a)
+void agent_save_ttl_check_statuses(struct agent *a)
 {
     struct arena arena;
     struct buf b;
@@ -451,6 +451,6 @@ bool agent_save_registrations(struct agent *a)
         AGENT_LOG("cannot write %s: %s", a->saved_path, strerror(errno));
     buf_close(&b);
     VEC_CLOSE(&list, &cli_heap);
-    agent_save_failing_ttl_checks(a);
+    agent_save_ttl_check_statuses(a);
     return ok;
 }

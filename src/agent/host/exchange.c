@@ -19,7 +19,7 @@ struct member_connection {
     size_t server;
     struct agent_conn *link;
     struct buf in;
-    struct exchange *exchange; /* NULL while it is idle */
+    struct upstream_request *exchange; /* NULL while it is idle */
     bool reused;
     struct loop_timer idle;
 };
@@ -50,7 +50,7 @@ void agent_upstream_close_all(struct agent *a)
         close_connection(a->connections);
 }
 
-void agent_upstream_cancel_request(struct exchange *x)
+void agent_upstream_cancel_request(struct upstream_request *x)
 {
     if (!x->agent)
         return;
@@ -69,7 +69,7 @@ static void format_server(const struct agent_server *s, char out[TCP_ADDRESS_MAX
 
 /* ---- failures ---- */
 
-static void attempt(struct exchange *x);
+static void attempt(struct upstream_request *x);
 static void on_timeout(void *context);
 
 /* Closes the idle connections to a member that has failed. If a heartbeat failed, also moves
@@ -89,7 +89,7 @@ static void abandon_server(struct agent *a, size_t server, bool by_heartbeat)
 /* Handles a failed attempt to send a request, and retries at the next member if that is safe.
  * `stale` means that the attempt used a kept-alive connection which the member may already have
  * closed. The retry then goes to the same member. */
-static void fail(struct exchange *x, const char *why, bool stale)
+static void fail(struct upstream_request *x, const char *why, bool stale)
 {
     struct agent *a = x->agent;
     char server[TCP_ADDRESS_MAX];
@@ -98,7 +98,7 @@ static void fail(struct exchange *x, const char *why, bool stale)
     /* Close with a TCP reset, which discards unsent data. Otherwise the kernel could deliver this
      * write when a partition heals, after the agent's later writes. */
     if (x == &a->sync.exchange)
-        agent_conn_enable_tcp_reset_on_close(x->connection->link);
+        agent_conn_reset_on_close(x->connection->link);
     close_connection(x->connection);
     if (!stale) {
         x->abandoned = x->sent;
@@ -127,7 +127,7 @@ static void on_timeout(void *context)
 
 static void move_to_current(void *context)
 {
-    struct exchange *x = context;
+    struct upstream_request *x = context;
     close_connection(x->connection);
     x->server = x->agent->servers.current;
     attempt(x);
@@ -147,7 +147,7 @@ void agent_on_server_has_quorum(struct agent *a, size_t server)
         AGENT_LOG("member %s has a quorum, and the agent uses it", name);
     a->no_quorum = false;
     for (struct member_connection *c = a->connections; c; c = c->next) {
-        struct exchange *x = c->exchange;
+        struct upstream_request *x = c->exchange;
         if (x && c->server != server && x->repeatable && x != &a->sync.exchange)
             agent_set_timer(a, &x->timer, 0, move_to_current, x);
     }
@@ -165,7 +165,7 @@ void agent_on_server_lacks_quorum(struct agent *a, size_t server)
 
 /* ---- one attempt ---- */
 
-static void send_request(struct exchange *x)
+static void send_request(struct upstream_request *x)
 {
     struct span request = buf_all(&x->request);
     const uint8_t *end = memchr(request.data, '\n', request.len);
@@ -205,7 +205,7 @@ static void forget_failures(struct agent *a)
 
 static void deliver(struct member_connection *c, const struct http1_response *r)
 {
-    struct exchange *x = c->exchange;
+    struct upstream_request *x = c->exchange;
     struct agent *a = c->agent;
     /* Detach the input buffer, because the callback may reuse the connection for another
      * request. */
@@ -242,7 +242,7 @@ static bool is_from_proxy(const struct http1_response *r)
 
 static void send_after_pause(void *context)
 {
-    struct exchange *x = context;
+    struct upstream_request *x = context;
     x->server = x->agent->servers.current;
     attempt(x);
 }
@@ -252,7 +252,7 @@ static void send_after_pause(void *context)
  *
  * If the second attempt is refused too, other clients are using up the rate. The agent then stops
  * pausing for a while, because each pause delays the check results of all its services. */
-static bool pause_if_rate_limited(struct exchange *x, const struct http1_response *r)
+static bool pause_if_rate_limited(struct upstream_request *x, const struct http1_response *r)
 {
     struct agent *a = x->agent;
     if (!x->paced || r->status != 429)
@@ -270,7 +270,7 @@ static bool pause_if_rate_limited(struct exchange *x, const struct http1_respons
 static void on_event(void *context, const struct dial_event *event)
 {
     struct member_connection *c = context;
-    struct exchange *x = c->exchange;
+    struct upstream_request *x = c->exchange;
     struct http1_response r;
     if (!x) {
         close_connection(c);
@@ -320,7 +320,7 @@ int64_t agent_connect_timeout_ms(const struct agent *a)
     return a->ttl_ms / 5 > AGENT_CONNECT_MS ? a->ttl_ms / 5 : AGENT_CONNECT_MS;
 }
 
-static void attempt(struct exchange *x)
+static void attempt(struct upstream_request *x)
 {
     struct agent *a = x->agent;
     struct member_connection *c = a->connections;
@@ -337,7 +337,7 @@ static void attempt(struct exchange *x)
     }
 }
 
-void agent_upstream_send_request(struct agent *a, struct exchange *x, struct span method,
+void agent_upstream_send_request(struct agent *a, struct upstream_request *x, struct span method,
                                  struct span target, struct span headers, struct span body)
 {
     x->agent = a;
@@ -351,7 +351,8 @@ void agent_upstream_send_request(struct agent *a, struct exchange *x, struct spa
     attempt(x);
 }
 
-struct span agent_build_node_headers(const struct agent *a, struct span token, struct arena *arena)
+struct span agent_build_node_name_and_token_headers(const struct agent *a, struct span token,
+                                                    struct arena *arena)
 {
     return arena_format_span(arena, CONSUL_NODE_HEADER ": %.*s\r\n%s%.*s%s", SPAN_ARG(a->node),
                              token.len ? "x-consul-token: " : "", SPAN_ARG(token),

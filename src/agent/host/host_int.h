@@ -50,7 +50,7 @@ struct agent_conn_options {
 struct agent_conn *agent_conn_open(struct agent *a, const struct agent_conn_options *o,
                                    dial_callback *callback, void *context);
 void agent_conn_send(struct agent_conn *l, struct span bytes);
-void agent_conn_enable_tcp_reset_on_close(struct agent_conn *l);
+void agent_conn_reset_on_close(struct agent_conn *l);
 void agent_conn_close(struct agent_conn *l);
 
 /* ---- exchange.c: an HTTP request to any member ---- */
@@ -68,10 +68,10 @@ void agent_stop_preferring_server(struct agent_servers *s, size_t server);
 
 /* One HTTP request to the cluster, which is tried at one member after another. The caller zeroes
  * the struct and sets the first five fields. */
-struct exchange {
+struct upstream_request {
     /* Receives the response. If no member has answered, r is NULL and x->why has the last error.
      * The response is valid only during the callback, which may restart or free the exchange. */
-    void (*done)(struct exchange *x, const struct http1_response *r);
+    void (*done)(struct upstream_request *x, const struct http1_response *r);
     void *context;
     int64_t timeout_ms; /* applies to each member that is tried */
     /* True if the request may be retried at another member even after it was sent. */
@@ -95,10 +95,10 @@ struct exchange {
 
 /* Sends an HTTP request to the cluster; x->done receives the result. `headers` holds complete
  * header lines, including their line endings. */
-void agent_upstream_send_request(struct agent *a, struct exchange *x, struct span method,
+void agent_upstream_send_request(struct agent *a, struct upstream_request *x, struct span method,
                                  struct span target, struct span headers, struct span body);
 /* Cancels the request `x`. Does nothing if it is not in progress. */
-void agent_upstream_cancel_request(struct exchange *x);
+void agent_upstream_cancel_request(struct upstream_request *x);
 void agent_upstream_close_all(struct agent *a);
 /* These two functions record whether a member has a quorum, according to its response to a
  * heartbeat. Clients' pending reads are moved to the member that has a quorum. */
@@ -107,7 +107,8 @@ void agent_on_server_lacks_quorum(struct agent *a, size_t server);
 /* Returns the connect timeout, after which the next member is tried. */
 int64_t agent_connect_timeout_ms(const struct agent *a);
 /* Returns the HTTP header lines with this node's name and the ACL token. `token` may be empty. */
-struct span agent_build_node_headers(const struct agent *a, struct span token, struct arena *arena);
+struct span agent_build_node_name_and_token_headers(const struct agent *a, struct span token,
+                                                    struct arena *arena);
 
 /* ---- cache.c: the last good answers, of which the least recently used are dropped ---- */
 
@@ -154,11 +155,11 @@ bool agent_http_handle_next_request(struct agent_client *c);
 bool agent_dns_handle_next_query(struct agent_client *c);
 void agent_respond_text(struct agent_client *c, int status, struct span text);
 void agent_relay_response(struct agent_client *c, const struct http1_response *r);
-void agent_respond_unreachable(struct agent_client *c, const struct exchange *x);
+void agent_respond_unreachable(struct agent_client *c, const struct upstream_request *x);
 /* Drops the cached answers of a credential if the response says that it is not valid. */
 void agent_evict_cache_if_token_invalid(struct agent *a, struct span credential,
                                         const struct http1_response *r);
-void agent_dns_receive(void *agent, int fd, int events);
+void agent_dns_on_udp_readable(void *agent, int fd, int events);
 /* Prefers the DNS server on the host of this member, which has a quorum. */
 void agent_dns_prefer_server(struct agent *a, size_t server);
 void agent_dns_close(struct agent *a);
@@ -167,17 +168,17 @@ void agent_dns_close(struct agent *a);
 
 /* Answers a read of this host's services or checks from the agent's entries.
  *
- * `members_answer` is a member's JSON response to the same request without a filter, and `readable`
- * is that response's CONSUL_READABLE_HEADER. They show what the caller may read. The response may
- * be empty if all entries were registered with the caller's `token`. If `current` is set, the
- * maintenance state comes from the member's response, and otherwise from the agent's copy. */
+ * `server_response` is a member's JSON response to the same request without a filter, and
+ * `readable_header` is that response's CONSUL_READABLE_HEADER. They show what the caller may read.
+ * The response may be empty if all entries were registered with the caller's `token`. If `current`
+ * is set, the maintenance state comes from the member's response, and otherwise from the agent's
+ * copy. */
 void agent_respond_from_local_state(struct agent *a, const struct consul_call *c, struct span token,
-                                    struct span members_answer, struct span readable, bool current,
-                                    struct arena *arena, struct http_answer *out);
+                                    struct span server_response, struct span readable_header,
+                                    bool current, struct arena *arena, struct http_answer *out);
 /* Returns the header line that asks a member which entries the token may read. */
-struct span agent_build_read_permission_query_header(const struct agent *a,
-                                                     const struct consul_call *c, struct span token,
-                                                     struct arena *arena);
+struct span agent_build_acl_query_header(const struct agent *a, const struct consul_call *c,
+                                         struct span token, struct arena *arena);
 bool agent_token_owns_all_registrations(const struct agent *a, struct span token);
 
 /* ---- entry.c: the node's services, checks and maintenance marks ---- */
@@ -254,7 +255,7 @@ bool agent_load_definition_files(struct agent *a, struct span *why, struct arena
 bool agent_load_saved_registrations(struct agent *a);
 bool agent_save_registrations(struct agent *a);
 /* Saves the status of each TTL check that is worse than its initial status. Logs errors. */
-void agent_save_failing_ttl_checks(struct agent *a);
+void agent_save_ttl_check_statuses(struct agent *a);
 /* Reads a whole file into the arena. On failure, returns false and sets errno. */
 bool agent_read_file(const char *path, struct arena *arena, struct span *out);
 
@@ -263,54 +264,58 @@ bool agent_read_file(const char *path, struct arena *arena, struct span *out);
 struct jdoc;
 /* Returns the maintenance entry (the "mark") of a service, or of the node if the ID is empty.
  * Returns NULL if there is none. */
-struct agent_registration *maintenance_find_registration(const struct agent *a,
-                                                         struct span service_id);
+struct agent_registration *maintenance_mode_find_entry(const struct agent *a,
+                                                       struct span service_id);
 /* True if the agent knows that the cluster has this node, or one of its services, in
  * maintenance. */
-bool maintenance_catalog_has_any_for_this_node(const struct agent *a);
+bool maintenance_mode_is_set_in_catalog(const struct agent *a);
 /* Compares the agent's maintenance entries with a response to health/node. Call
- * maintenance_reconcile_agent_only_services afterwards. */
-void maintenance_reconcile_node(struct agent *a, const struct http1_response *r,
-                                const struct jdoc *checks);
+ * maintenance_mode_reconcile_local_entries afterwards. */
+void maintenance_mode_reconcile_node(struct agent *a, const struct http1_response *r,
+                                     const struct jdoc *checks);
 /* True if the response shows that the cluster was restored from a backup since the agent last
  * compared its entries with the catalog. */
-bool maintenance_detect_cluster_restore(const struct agent *a, const struct http1_response *r);
+bool maintenance_mode_detect_backup_restore(const struct agent *a, const struct http1_response *r);
 /* Handles the services that are in maintenance at the agent but not in the cluster. If the cluster
  * still has the service, its maintenance has ended. If the cluster has lost the service, the agent
  * sends the maintenance again.
  *
- * `services` is the cluster's list of this node's services; pass NULL if none is missing. A service
- * is skipped if the agent has yet to read it from the cluster with the service's own ACL token. */
-void maintenance_reconcile_agent_only_services(struct agent *a, const struct jdoc *services);
+ * `catalog_services` is the cluster's list of this node's services; pass NULL if none is missing. A
+ * service is skipped if the agent has yet to read it from the cluster with the service's own ACL
+ * token. */
+void maintenance_mode_reconcile_local_entries(struct agent *a, const struct jdoc *catalog_services);
 /* Compares a service's maintenance with a response to agent/checks that was requested with the
  * service's own token. */
-void maintenance_reconcile_service(struct agent *a, struct span service_id,
-                                   const struct jdoc *checks);
+void maintenance_mode_reconcile_service(struct agent *a, struct span service_id,
+                                        const struct jdoc *checks);
 /* Records a client's write that turns this maintenance on or off. `accepted` means that a member
- * accepted the write. `abandoned` means that a member did not answer, and may still apply it. Both
- * can be true after a retry. */
-void maintenance_on_client_write(struct agent *a, const struct consul_definition *d, bool on,
-                                 bool accepted, bool abandoned);
+ * accepted the write. `outcome_unknown` means that a member did not answer, and may still apply it.
+ * Both can be true after a retry. */
+void maintenance_mode_record_client_write(struct agent *a, const struct consul_definition *d,
+                                          bool enable, bool accepted, bool outcome_unknown);
 /* Records that the service's maintenance, if any, was turned off by a provisional write (one
  * accepted without a quorum). */
-void maintenance_on_provisional_disable(struct agent *a, struct span service_id);
+void maintenance_mode_on_disabled_without_quorum(struct agent *a, struct span service_id);
 /* Records that the agent is about to register the service again, to correct its name in the
  * catalog. */
-void maintenance_on_service_rename(struct agent *a, struct span service_id);
+void maintenance_mode_on_service_rename(struct agent *a, struct span service_id);
 
 /* ---- drift.c: comparing with the catalog; `listed` is NULL if the catalog lacks the entry ---- */
 
-/* Queues the service for sending if `listed`, the catalog's copy, differs from its definition. */
-void agent_drift_resync_service_if_changed(struct agent_registration *e, const struct jdoc *listed);
+/* Queues the service for sending if `catalog_copy`, the catalog's copy, differs from its
+ * definition. */
+void agent_resync_service_if_catalog_differs(struct agent_registration *e,
+                                             const struct jdoc *catalog_copy);
 /* Returns the service definition to send to the cluster. It keeps any tags that were changed in the
  * catalog under EnableTagOverride (e->kept_tags). The result may point into sync.arena. */
-struct consul_definition agent_drift_build_repair_definition(const struct agent_registration *e);
-bool agent_drift_health_check_differs(const struct agent_registration *e,
-                                      const struct jdoc *listed);
+struct consul_definition
+agent_build_service_definition_for_sync(const struct agent_registration *e);
+bool agent_check_differs_from_catalog(const struct agent_registration *e,
+                                      const struct jdoc *catalog_copy);
 /* True if the node's metadata differs between `registration`, the agent's body for
- * catalog/register, and `self`, a member's response to agent/self. */
-bool agent_drift_node_meta_differs(struct agent *a, struct span registration,
-                                   const struct jdoc *self);
+ * catalog/register, and `server_response`, a member's response to agent/self. */
+bool agent_node_meta_differs_from_catalog(struct agent *a, struct span registration,
+                                          const struct jdoc *server_response);
 
 /* ---- check.c ---- */
 
@@ -360,7 +365,7 @@ struct late_write {
 };
 
 struct agent_sync {
-    struct exchange exchange, heartbeat;
+    struct upstream_request exchange, heartbeat;
     struct arena arena; /* holds the data of the agent's current request to a member */
     struct loop_timer wake, compare, beat, after_merge;
     enum sync_step step; /* the current step of comparing the agent's entries with the catalog */
@@ -431,7 +436,8 @@ void agent_pause_writes_and_resync(struct agent *a);
  * point into a->sync.arena. */
 void agent_sync_send_request(struct agent *a, const char *method, struct span path,
                              struct span token, struct span body,
-                             void (*done)(struct exchange *x, const struct http1_response *r));
+                             void (*done)(struct upstream_request *x,
+                                          const struct http1_response *r));
 /* Returns `prefix` followed by the escaped ID. */
 struct span agent_sync_build_url_path(struct agent *a, const char *prefix, struct span id);
 struct span agent_sync_build_maintenance_url_path(struct agent *a, struct span service_id, bool on,

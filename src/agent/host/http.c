@@ -20,7 +20,7 @@ struct api_request {
     int64_t deadline_ms; /* when a blocking query's wait ends */
     /* The agent builds the response itself, with the member's response as input; see local.c. */
     bool local;
-    struct exchange exchange;
+    struct upstream_request exchange;
     struct loop_timer hold;
 };
 
@@ -58,7 +58,7 @@ void agent_relay_response(struct agent_client *c, const struct http1_response *r
 }
 
 /* The error includes Consul's text "No known Consul servers", because clients look for it. */
-void agent_respond_unreachable(struct agent_client *c, const struct exchange *x)
+void agent_respond_unreachable(struct agent_client *c, const struct upstream_request *x)
 {
     struct buf b;
     buf_open(&b, &cli_heap);
@@ -291,7 +291,7 @@ static bool respond_without_member(struct api_request *q)
 
 /* ---- passing a request on ---- */
 
-static void on_response(struct exchange *x, const struct http1_response *r)
+static void on_response(struct upstream_request *x, const struct http1_response *r)
 {
     struct api_request *q = x->context;
     agent_evict_cache_if_token_invalid(q->client->agent, credential_of(q), r);
@@ -315,9 +315,9 @@ static void on_response(struct exchange *x, const struct http1_response *r)
 static void send_to_member(struct api_request *q)
 {
     const struct http_request *http = &q->http;
-    struct span readable = q->local ? agent_build_read_permission_query_header(
-                                          q->client->agent, &q->call, q->token, &q->arena)
-                                    : SPAN_NONE;
+    struct span readable =
+        q->local ? agent_build_acl_query_header(q->client->agent, &q->call, q->token, &q->arena)
+                 : SPAN_NONE;
     agent_upstream_send_request(
         q->client->agent, &q->exchange, http->method,
         ARENA_JOIN(&q->arena, http->path, http->query.len ? SPAN("?") : SPAN_NONE, http->query),
@@ -331,7 +331,7 @@ static struct span headers_for_member(struct api_request *q)
     struct span value;
     struct buf b;
     buf_open(&b, &cli_heap);
-    buf_span(&b, agent_build_node_headers(q->client->agent, q->token, &q->arena));
+    buf_span(&b, agent_build_node_name_and_token_headers(q->client->agent, q->token, &q->arena));
     for (size_t i = 0; i < sizeof(names) / sizeof(names[0]); i++)
         if (http_header_find(&q->http, names[i], &value))
             buf_format(&b, "%s: %.*s\r\n", names[i], SPAN_ARG(value));
@@ -392,11 +392,12 @@ static void pass_on(struct api_request *q, bool understood)
     q->headers = headers_for_member(q);
     q->key = understood && is_cacheable(q) ? key_of(q) : SPAN_NONE;
     q->deadline_ms = loop_now_ms(a->loop) + wait_ms;
-    q->exchange = (struct exchange){ .done = on_response,
-                                     .context = q,
-                                     .timeout_ms = AGENT_REQUEST_MS + wait_ms + wait_ms / 16,
-                                     .repeatable = reads || c->op == CONSUL_SESSION_RENEW,
-                                     .wait_end_ms = understood && wait_ms ? q->deadline_ms : 0 };
+    q->exchange =
+        (struct upstream_request){ .done = on_response,
+                                   .context = q,
+                                   .timeout_ms = AGENT_REQUEST_MS + wait_ms + wait_ms / 16,
+                                   .repeatable = reads || c->op == CONSUL_SESSION_RENEW,
+                                   .wait_end_ms = understood && wait_ms ? q->deadline_ms : 0 };
     if (q->exchange.wait_end_ms)
         q->http.query = without_wait(q->http.query, &q->arena);
     q->client->pending = q;
@@ -475,7 +476,7 @@ static void handle(struct api_request *q)
     q->token = token_of(q);
     if (access != ERR_OK) {
         agent_respond_text(c, err_http(access), span_text(err_text(access)));
-    } else if (!consul_is_valid_token_text(q->token)) {
+    } else if (!consul_token_is_valid_header_value(q->token)) {
         agent_respond_text(c, 403, SPAN("ACL not found"));
     } else if (is_route(q, "GET", "/metrics")) {
         respond_with_metrics(q);

@@ -112,7 +112,7 @@ void agent_conn_send(struct agent_conn *l, struct span bytes)
     dial_send(l->dial, bytes);
 }
 
-void agent_conn_enable_tcp_reset_on_close(struct agent_conn *l)
+void agent_conn_reset_on_close(struct agent_conn *l)
 {
     if (l->dial)
         dial_enable_tcp_reset_on_close(l->dial);

@@ -57,9 +57,8 @@ static int rank_of(const struct agent_registration *e, const struct consul_call 
     return e->unsent || e->complained ? 1 : e->seen ? 3 : 2;
 }
 
-struct span agent_build_read_permission_query_header(const struct agent *a,
-                                                     const struct consul_call *c, struct span token,
-                                                     struct arena *arena)
+struct span agent_build_acl_query_header(const struct agent *a, const struct consul_call *c,
+                                         struct span token, struct arena *arena)
 {
     struct buf b;
     buf_open(&b, &cli_heap);
@@ -204,13 +203,13 @@ static void reveal_checks(struct local_read *l)
 }
 
 void agent_respond_from_local_state(struct agent *a, const struct consul_call *c, struct span token,
-                                    struct span members_answer, struct span readable, bool current,
-                                    struct arena *arena, struct http_answer *out)
+                                    struct span server_response, struct span readable_header,
+                                    bool current, struct arena *arena, struct http_answer *out)
 {
     struct local_read l = { .agent = a, .arena = arena, .current = current };
     struct buf body, pretty;
-    add_entries(&l, token, readable);
-    take_answer(&l, c->op, members_answer);
+    add_entries(&l, token, readable_header);
+    take_answer(&l, c->op, server_response);
     reveal_checks(&l);
     struct consul_host host = { a->node, span_text(a->address), a->datacenter, l.items.items,
                                 l.items.n };

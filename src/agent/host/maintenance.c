@@ -19,8 +19,8 @@
 
 enum { LATE_WRITE_MS = 60000 };
 
-struct agent_registration *maintenance_find_registration(const struct agent *a,
-                                                         struct span service_id)
+struct agent_registration *maintenance_mode_find_entry(const struct agent *a,
+                                                       struct span service_id)
 {
     for (size_t i = 0; i < a->entries.n; i++) {
         struct agent_registration *e = a->entries.items[i];
@@ -31,7 +31,7 @@ struct agent_registration *maintenance_find_registration(const struct agent *a,
     return NULL;
 }
 
-bool maintenance_catalog_has_any_for_this_node(const struct agent *a)
+bool maintenance_mode_is_set_in_catalog(const struct agent *a)
 {
     for (size_t i = 0; i < a->entries.n; i++)
         if (a->entries.items[i]->is.kind == CONSUL_IS_MAINTENANCE && !a->entries.items[i]->unsent)
@@ -62,28 +62,28 @@ static struct late_write *add_late_write(struct agent *a, const struct consul_de
     return oldest;
 }
 
-void maintenance_on_client_write(struct agent *a, const struct consul_definition *d, bool on,
-                                 bool accepted, bool abandoned)
+void maintenance_mode_record_client_write(struct agent *a, const struct consul_definition *d,
+                                          bool enable, bool accepted, bool outcome_unknown)
 {
     struct late_write *all = a->sync.late_writes;
     uint64_t service_hash = hash_bytes(d->service_id, 0);
     for (struct late_write *w = all; w < all + AGENT_LATE_WRITES_MAX; w++)
         if (accepted && w->service_hash == service_hash)
-            w->reversed = w->on != on;
-    if (abandoned)
-        (void)add_late_write(a, d, on);
+            w->reversed = w->on != enable;
+    if (outcome_unknown)
+        (void)add_late_write(a, d, enable);
 }
 
-void maintenance_on_provisional_disable(struct agent *a, struct span service_id)
+void maintenance_mode_on_disabled_without_quorum(struct agent *a, struct span service_id)
 {
-    const struct agent_registration *mark = maintenance_find_registration(a, service_id);
+    const struct agent_registration *mark = maintenance_mode_find_entry(a, service_id);
     if (!mark)
         return;
     struct late_write *w = add_late_write(a, &mark->is, true);
     w->reversed = w->only_if_renamed = true;
 }
 
-void maintenance_on_service_rename(struct agent *a, struct span service_id)
+void maintenance_mode_on_service_rename(struct agent *a, struct span service_id)
 {
     for (size_t i = 0; i < AGENT_LATE_WRITES_MAX; i++)
         if (a->sync.late_writes[i].service_hash == hash_bytes(service_id, 0))
@@ -189,7 +189,7 @@ static void copy_mark(struct agent *a, const struct jdoc *check)
     struct span reason = jdoc_get_text(check, "Notes");
     const struct agent_registration *service =
         agent_registration_get(a, CONSUL_IS_SERVICE, service_id);
-    struct agent_registration *mark = maintenance_find_registration(a, service_id);
+    struct agent_registration *mark = maintenance_mode_find_entry(a, service_id);
     struct consul_definition d;
     if (!mark && ((service_id.len && !service) || a->entries.n >= CONSUL_DEFINITIONS_MAX))
         return;
@@ -227,7 +227,7 @@ static struct agent_history parse_history(struct span text)
     return h;
 }
 
-bool maintenance_detect_cluster_restore(const struct agent *a, const struct http1_response *r)
+bool maintenance_mode_detect_backup_restore(const struct agent *a, const struct http1_response *r)
 {
     struct agent_history was = a->sync.history;
     struct agent_history now = parse_history(http1_response_header(r, CONSUL_HISTORY_HEADER));
@@ -262,7 +262,7 @@ static bool advance_history(struct agent *a, const struct http1_response *r)
     struct agent_history now = parse_history(http1_response_header(r, CONSUL_HISTORY_HEADER));
     if (!a->sync.history.cluster_id)
         load_history(a);
-    bool restored = maintenance_detect_cluster_restore(a, r);
+    bool restored = maintenance_mode_detect_backup_restore(a, r);
     if (restored || now.revision || !a->sync.history.cluster_id)
         a->sync.history = now;
     return restored;
@@ -285,7 +285,7 @@ static bool has_pending_marks(const struct agent *a)
  * maintenance changes, so nothing is saved while any of them is pending. */
 static void save_history(struct agent *a)
 {
-    if (!a->saved_path || !(a->sync.n_seen_marks || maintenance_catalog_has_any_for_this_node(a)) ||
+    if (!a->saved_path || !(a->sync.n_seen_marks || maintenance_mode_is_set_in_catalog(a)) ||
         has_pending_marks(a))
         return;
     struct buf text;
@@ -311,8 +311,8 @@ static void free_ended_marks(struct agent *a)
     }
 }
 
-void maintenance_reconcile_node(struct agent *a, const struct http1_response *r,
-                                const struct jdoc *checks)
+void maintenance_mode_reconcile_node(struct agent *a, const struct http1_response *r,
+                                     const struct jdoc *checks)
 {
     bool known = false, restored = advance_history(a, r);
     a->sync.restored = restored || (a->sync.restored && (a->sync.paused || has_pending_marks(a)));
@@ -333,7 +333,7 @@ void maintenance_reconcile_node(struct agent *a, const struct http1_response *r,
     save_history(a);
 }
 
-void maintenance_reconcile_agent_only_services(struct agent *a, const struct jdoc *services)
+void maintenance_mode_reconcile_local_entries(struct agent *a, const struct jdoc *catalog_services)
 {
     for (size_t i = a->entries.n; i-- > 0;) {
         struct agent_registration *e = a->entries.items[i];
@@ -343,7 +343,7 @@ void maintenance_reconcile_agent_only_services(struct agent *a, const struct jdo
                 : NULL;
         if (!service || service->list_due)
             continue;
-        if (!services || jdoc_member(services, service->is.id))
+        if (!catalog_services || jdoc_member(catalog_services, service->is.id))
             free_or_resend(e);
         else
             e->unsent = true;
@@ -351,10 +351,10 @@ void maintenance_reconcile_agent_only_services(struct agent *a, const struct jdo
     (void)agent_save_registrations(a);
 }
 
-void maintenance_reconcile_service(struct agent *a, struct span service_id,
-                                   const struct jdoc *checks)
+void maintenance_mode_reconcile_service(struct agent *a, struct span service_id,
+                                        const struct jdoc *checks)
 {
-    struct agent_registration *mark = maintenance_find_registration(a, service_id);
+    struct agent_registration *mark = maintenance_mode_find_entry(a, service_id);
     const struct jdoc *listed =
         jdoc_member(checks, ARENA_JOIN(&a->sync.arena, SPAN("_service_maintenance:"), service_id));
     if (listed && is_mark(listed))

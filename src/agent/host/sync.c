@@ -49,23 +49,25 @@ void agent_sync_wake(struct agent *a)
 
 void agent_sync_send_request(struct agent *a, const char *method, struct span path,
                              struct span token, struct span body,
-                             void (*done)(struct exchange *x, const struct http1_response *r))
+                             void (*done)(struct upstream_request *x,
+                                          const struct http1_response *r))
 {
     struct agent_sync *s = &a->sync;
-    s->exchange = (struct exchange){ .done = done,
-                                     .context = a,
-                                     .timeout_ms = AGENT_REQUEST_MS,
-                                     .repeatable = true,
-                                     .paced = true };
+    s->exchange = (struct upstream_request){ .done = done,
+                                             .context = a,
+                                             .timeout_ms = AGENT_REQUEST_MS,
+                                             .repeatable = true,
+                                             .paced = true };
     /* Use a short timeout until heartbeats start, because nothing else would detect a hung
      * member. */
     if (!a->joined && s->step <= STEP_MAINTENANCE)
         s->exchange.timeout_ms = agent_connect_timeout_ms(a);
-    struct span headers = agent_build_node_headers(a, token, &s->arena);
+    struct span headers = agent_build_node_name_and_token_headers(a, token, &s->arena);
     /* While the agent does not know its address, omit the header that names its node. The member
      * then identifies the host by its address, and reports that address. */
     if (!a->address[0])
-        headers = span_from(headers, agent_build_node_headers(a, SPAN_NONE, &s->arena).len);
+        headers = span_from(headers,
+                            agent_build_node_name_and_token_headers(a, SPAN_NONE, &s->arena).len);
     agent_upstream_send_request(a, &s->exchange, span_text(method),
                                 ARENA_JOIN(&s->arena, SPAN("/v1/"), path), headers, body);
 }
@@ -136,7 +138,7 @@ static struct span node_body(struct agent *a, bool whole)
     return end_body(a, w);
 }
 
-static const char *reason_of(struct agent *a, const struct exchange *x,
+static const char *reason_of(struct agent *a, const struct upstream_request *x,
                              const struct http1_response *r)
 {
     if (!r)
@@ -156,7 +158,7 @@ static void compare_after_merge(void *context)
         agent_schedule_anti_entropy(a, 0);
 }
 
-static void on_heartbeat(struct exchange *x, const struct http1_response *r)
+static void on_heartbeat(struct upstream_request *x, const struct http1_response *r)
 {
     struct agent *a = x->context;
     if (!r)
@@ -187,7 +189,7 @@ static void on_heartbeat(struct exchange *x, const struct http1_response *r)
         agent_stop_preferring_server(&a->servers, x->server);
     }
     a->sync.node_unsent = a->sync.node_unsent || agent_is_not_found_response(r);
-    if (r->status != 200 || maintenance_detect_cluster_restore(a, r))
+    if (r->status != 200 || maintenance_mode_detect_backup_restore(a, r))
         agent_schedule_anti_entropy(a, 0);
 }
 
@@ -200,12 +202,13 @@ static void beat(void *context)
     agent_set_timer(a, &s->beat, ms < HEARTBEAT_MS ? ms : HEARTBEAT_MS, beat, a);
     if (!a->joined || a->stopping || s->heartbeat.agent)
         return;
-    s->heartbeat = (struct exchange){
+    s->heartbeat = (struct upstream_request){
         .done = on_heartbeat, .context = a, .timeout_ms = ms, .repeatable = true
     };
     arena_open_small(&arena, &cli_heap);
     agent_upstream_send_request(a, &s->heartbeat, SPAN("PUT"), SPAN("/v1/" ALIVE_PATH),
-                                agent_build_node_headers(a, a->token, &arena), SPAN(ALIVE_BODY));
+                                agent_build_node_name_and_token_headers(a, a->token, &arena),
+                                SPAN(ALIVE_BODY));
     arena_close(&arena);
 }
 
@@ -282,7 +285,7 @@ static const char *read_self(struct agent *a, const struct jdoc *self)
     a->sync.node_unsent = a->sync.node_unsent || !alive;
     if (!alive)
         a->sync.old_address = hash_bytes(address, 0);
-    if (same && agent_drift_node_meta_differs(a, node_body(a, true), self))
+    if (same && agent_node_meta_differs_from_catalog(a, node_body(a, true), self))
         a->sync.record_unsent = true;
     if (same || !alive)
         return NULL;
@@ -334,7 +337,7 @@ static const char *lock_node(struct agent *a, const struct jdoc *members)
 
 static void compare_check(struct agent_registration *e, const struct jdoc *listed)
 {
-    e->unsent = e->unsent || agent_drift_health_check_differs(e, listed);
+    e->unsent = e->unsent || agent_check_differs_from_catalog(e, listed);
     e->status_unsent = e->status_unsent ||
                        loop_now_ms(e->agent->loop) - e->sent_ms > STATUS_REPEAT_MS ||
                        !span_is(jdoc_get_text(listed, "Status"), catalog_status_text(e->status)) ||
@@ -376,7 +379,7 @@ static void compare_list(struct agent *a, const struct jdoc *list, bool services
             continue;
         const struct jdoc *listed = jdoc_member(list, e->is.id);
         if (!defer_comparison(e, listed))
-            (services ? agent_drift_resync_service_if_changed : compare_check)(e, listed);
+            (services ? agent_resync_service_if_catalog_differs : compare_check)(e, listed);
     }
     for (uint32_t i = 0; i < list->n; i++)
         if (services)
@@ -385,7 +388,7 @@ static void compare_list(struct agent *a, const struct jdoc *list, bool services
         else
             remove_foreign_check(a, &list->items[i]);
     if (services)
-        maintenance_reconcile_agent_only_services(a, list);
+        maintenance_mode_reconcile_local_entries(a, list);
 }
 
 /* Returns the body of a successful response if it is JSON of this type, or else NULL. */
@@ -431,7 +434,7 @@ static const char *take_step_response(struct agent *a, const struct http1_respon
     if (s->step <= STEP_SELF)
         return s->step == STEP_SELF ? read_self(a, doc) : read_address(a, doc);
     if (s->step == STEP_MAINTENANCE)
-        maintenance_reconcile_node(a, r, doc);
+        maintenance_mode_reconcile_node(a, r, doc);
     else
         compare_list(a, doc, s->step == STEP_SERVICES);
     return NULL;
@@ -449,7 +452,7 @@ static enum sync_step step_after(struct agent_sync *s)
     return s->step + 1;
 }
 
-static void on_step(struct exchange *x, const struct http1_response *r)
+static void on_step(struct upstream_request *x, const struct http1_response *r)
 {
     struct agent *a = x->context;
     struct agent_sync *s = &a->sync;
@@ -532,7 +535,7 @@ static void record_outcome(struct agent_registration *e, bool done, bool answere
         e->former_token = SPAN_NONE;
 }
 
-static void on_entry_sent(struct exchange *x, const struct http1_response *r)
+static void on_entry_sent(struct upstream_request *x, const struct http1_response *r)
 {
     static const char *const kinds[] = { "service", "check", "maintenance mark" };
     struct agent *a = x->context;
@@ -563,7 +566,7 @@ static void on_entry_sent(struct exchange *x, const struct http1_response *r)
     record_outcome(e, done, r != NULL);
 }
 
-static void on_service_listed(struct exchange *x, const struct http1_response *r)
+static void on_service_listed(struct upstream_request *x, const struct http1_response *r)
 {
     struct agent *a = x->context;
     struct agent_registration *e = agent_registration_get(a, CONSUL_IS_SERVICE, a->sync.id);
@@ -572,7 +575,7 @@ static void on_service_listed(struct exchange *x, const struct http1_response *r
     if (!e)
         return;
     if (listed) {
-        agent_drift_resync_service_if_changed(e, listed);
+        agent_resync_service_if_catalog_differs(e, listed);
         e->list_due = LIST_CHECKS;
         if (!a->sync.warned)
             AGENT_LOG("the agent's token cannot read service \"%.*s\", so services that are no "
@@ -597,7 +600,7 @@ static void on_service_listed(struct exchange *x, const struct http1_response *r
  * of the service's maintenance state, and compares the service's checks with the agent's. Checks
  * that only the catalog has, for example from an import or an earlier run of the agent, are
  * deregistered. */
-static void on_checks_listed(struct exchange *x, const struct http1_response *r)
+static void on_checks_listed(struct upstream_request *x, const struct http1_response *r)
 {
     struct agent *a = x->context;
     struct agent_registration *e = agent_registration_get(a, CONSUL_IS_SERVICE, a->sync.id);
@@ -605,7 +608,7 @@ static void on_checks_listed(struct exchange *x, const struct http1_response *r)
     agent_sync_wake(a);
     if (!e || !list)
         return; /* The checks are read again at the next comparison with the catalog. */
-    maintenance_reconcile_service(a, e->is.id, list);
+    maintenance_mode_reconcile_service(a, e->is.id, list);
     for (size_t i = 0; i < a->entries.n; i++) {
         struct agent_registration *check = a->entries.items[i];
         if (check->is.kind == CONSUL_IS_CHECK &&
@@ -653,7 +656,7 @@ static struct span definition_body(struct agent_registration *e)
         e->status_unsent = true;
         return arena_take(&a->sync.arena, &b);
     }
-    struct consul_definition service = agent_drift_build_repair_definition(e);
+    struct consul_definition service = agent_build_service_definition_for_sync(e);
     jsonw_object(&w);
     consul_write_service_fields(&w, &service, span_text(a->address));
     jsonw_put_array(&w, "Checks");
@@ -741,12 +744,12 @@ static struct agent_registration *next_entry(const struct agent *a)
 
 /* ---- the order of things ---- */
 
-static void on_left(struct exchange *x, const struct http1_response *r)
+static void on_left(struct upstream_request *x, const struct http1_response *r)
 {
     struct agent *a = x->context;
     if (!r || r->status != 200 || !a->sync.left)
         AGENT_LOG("cannot deregister the node, which will turn critical: %s", reason_of(a, x, r));
-    else if (maintenance_catalog_has_any_for_this_node(a))
+    else if (maintenance_mode_is_set_in_catalog(a))
         AGENT_LOG("node \"%.*s\" stays in the catalog as critical, to keep its maintenance state",
                   SPAN_ARG(a->node));
     else if (a->sync.keeps_node)
@@ -761,7 +764,7 @@ static void on_left(struct exchange *x, const struct http1_response *r)
 
 /* Handles the response to deregistering the node. After a server error, such as a quorum that was
  * just lost, shutdown continues and leaves the node registered. */
-static void on_node_removed(struct exchange *x, const struct http1_response *r)
+static void on_node_removed(struct upstream_request *x, const struct http1_response *r)
 {
     struct agent *a = x->context;
     if (!r || r->status < 500) {
@@ -773,7 +776,7 @@ static void on_node_removed(struct exchange *x, const struct http1_response *r)
     agent_sync_wake(a);
 }
 
-static void on_last_checks(struct exchange *x, const struct http1_response *r)
+static void on_last_checks(struct upstream_request *x, const struct http1_response *r)
 {
     struct agent *a = x->context;
     const struct jdoc *checks = read_body(a, r, true);
@@ -787,8 +790,8 @@ static void on_last_checks(struct exchange *x, const struct http1_response *r)
         bool hidden = e->is.kind == CONSUL_IS_SERVICE && !e->seen && e->is.token.len;
         e->list_due = hidden ? LIST_CHECKS : LIST_NOTHING;
     }
-    maintenance_reconcile_node(a, r, checks);
-    maintenance_reconcile_agent_only_services(a, NULL);
+    maintenance_mode_reconcile_node(a, r, checks);
+    maintenance_mode_reconcile_local_entries(a, NULL);
     agent_sync_wake(a);
 }
 
@@ -806,7 +809,7 @@ static struct agent_registration *next_to_leave(const struct agent *a, bool node
     for (size_t i = 0; i < a->entries.n; i++) {
         struct agent_registration *e = a->entries.items[i];
         if (e->is.kind == CONSUL_IS_SERVICE && (node_stays || e->is.token.len) &&
-            !(e->gone && e->refused) && !maintenance_find_registration(a, e->is.id))
+            !(e->gone && e->refused) && !maintenance_mode_find_entry(a, e->is.id))
             return e;
     }
     return NULL;
@@ -818,7 +821,7 @@ static struct agent_registration *next_to_leave(const struct agent *a, bool node
 static void leave(struct agent *a)
 {
     bool stays =
-        maintenance_catalog_has_any_for_this_node(a) || a->sync.lacks_quorum || a->sync.keeps_node;
+        maintenance_mode_is_set_in_catalog(a) || a->sync.lacks_quorum || a->sync.keeps_node;
     struct agent_registration *e = a->reachable ? next_to_leave(a, stays) : NULL;
     if (!a->joined) {
         a->sync.left = true;

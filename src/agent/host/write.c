@@ -187,7 +187,7 @@ static void forget_reporter(const struct client_write *w)
         e->has_reporter = false;
 }
 
-static void note_maintenance(struct client_write *w, const struct exchange *x,
+static void note_maintenance(struct client_write *w, const struct upstream_request *x,
                              const struct http1_response *r)
 {
     const struct consul_call *c = &w->call;
@@ -196,16 +196,17 @@ static void note_maintenance(struct client_write *w, const struct exchange *x,
     bool ends = replaces || c->op == CONSUL_SERVICE_DEREGISTER ||
                 (c->op == CONSUL_SERVICE_MAINTENANCE && !c->enable);
     if (ends && r && http1_response_header(r, "x-confman-provisional").len)
-        maintenance_on_provisional_disable(w->agent, replaces ? w->defined.items[0].id : c->name);
+        maintenance_mode_on_disabled_without_quorum(w->agent,
+                                                    replaces ? w->defined.items[0].id : c->name);
     if (!(replaces || is_maintenance(c->op)) || (r && r->status / 100 == 4))
         return;
     consul_build_maintenance_definition(replaces ? w->defined.items[0].id : c->name, c->reason,
                                         w->token, &w->arena, &d);
-    maintenance_on_client_write(w->agent, &d, !replaces && c->enable, r && r->status == 200,
-                                x->abandoned);
+    maintenance_mode_record_client_write(w->agent, &d, !replaces && c->enable,
+                                         r && r->status == 200, x->abandoned);
 }
 
-static void on_response(struct exchange *x, const struct http1_response *r)
+static void on_response(struct upstream_request *x, const struct http1_response *r)
 {
     struct agent *a = x->context;
     struct client_write *w = a->writes;

@@ -64,7 +64,7 @@ static enum err remove_if_present(const char *path)
     return e == ERR_NOT_FOUND ? ERR_OK : e;
 }
 
-static enum err save_encrypted(const struct last_good_cache *cache, const struct rendered *r,
+static enum err save_encrypted(const struct last_good_cache *cache, const struct rendered_output *r,
                                struct arena *arena)
 {
     const char *path = encrypted_path(cache->o, arena);
@@ -88,7 +88,7 @@ static enum err save_encrypted(const struct last_good_cache *cache, const struct
     return write_private_file(path, arena_take(arena, &box));
 }
 
-void last_good_cache_save(const struct last_good_cache *cache, const struct rendered *r)
+void last_good_cache_save(const struct last_good_cache *cache, const struct rendered_output *r)
 {
     struct arena arena;
     if (!r->snapshot)
@@ -120,7 +120,7 @@ static struct span read_encrypted(const char *path, struct arena *arena)
     return bytes;
 }
 
-static bool decode(struct span plain, struct rendered *r)
+static bool decode(struct span plain, struct rendered_output *r)
 {
     struct span variables;
     uint64_t revision, hash, secrets_hash, n, len;
@@ -138,7 +138,7 @@ static bool decode(struct span plain, struct rendered *r)
     return true;
 }
 
-bool last_good_cache_decrypt(const struct last_good_cache *cache, struct rendered *r)
+bool last_good_cache_decrypt(const struct last_good_cache *cache, struct rendered_output *r)
 {
     struct arena arena;
     struct buf plain;

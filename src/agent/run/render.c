@@ -21,15 +21,15 @@ enum { NAME_MAX_BYTES = 256, VARIABLE_MAX = 128 << 10 /* execve(2): MAX_ARG_STRL
 
 extern char **environ;
 
-void rendered_open(struct rendered *r)
+void rendered_open(struct rendered_output *r)
 {
-    *r = (struct rendered){ .snapshot = NULL };
+    *r = (struct rendered_output){ .snapshot = NULL };
     buf_open(&r->variables, &cli_heap);
     buf_open(&r->secret_keys, &cli_heap);
     buf_open(&r->files, &cli_heap);
 }
 
-void rendered_close(struct rendered *r)
+void rendered_close(struct rendered_output *r)
 {
     buf_close(&r->secret_keys);
     struct buf *bufs[] = { &r->variables, &r->files };
@@ -42,7 +42,7 @@ void rendered_close(struct rendered *r)
     r->snapshot = NULL;
 }
 
-bool rendered_same(const struct rendered *a, const struct rendered *b)
+bool rendered_same(const struct rendered_output *a, const struct rendered_output *b)
 {
     return span_equal(buf_all(&a->variables), buf_all(&b->variables)) &&
            span_equal(buf_all(&a->files), buf_all(&b->files));
@@ -77,7 +77,7 @@ static bool is_name(const char *text)
     return good;
 }
 
-static const char *find_variable(const struct rendered *r, const char *name, size_t len)
+static const char *find_variable(const struct rendered_output *r, const char *name, size_t len)
 {
     const char *at = (const char *)r->variables.data;
     for (size_t i = 0; i < r->n_variables; i++, at += strlen(at) + 1)
@@ -86,7 +86,8 @@ static const char *find_variable(const struct rendered *r, const char *name, siz
     return NULL;
 }
 
-static int add_variable(struct rendered *r, const char *name, const char *what, struct span value)
+static int add_variable(struct rendered_output *r, const char *name, const char *what,
+                        struct span value)
 {
     size_t len = strlen(name);
     if (!is_name(name))
@@ -115,7 +116,7 @@ static int by_name(const void *a, const void *b)
     return order ? order : (n > k) - (n < k);
 }
 
-int render_end(const struct rendered *r)
+int render_end(const struct rendered_output *r)
 {
     const char **all = mem_alloc(&cli_heap, (r->n_variables + 1) * sizeof(*all));
     const char *at = (const char *)r->variables.data;
@@ -141,7 +142,8 @@ struct rendered_file {
     struct span value;
 };
 
-static void add_file(struct rendered *r, const char *path, enum file_kind kind, struct span value)
+static void add_file(struct rendered_output *r, const char *path, enum file_kind kind,
+                     struct span value)
 {
     buf_put(&r->files, path, strlen(path) + 1);
     buf_u8(&r->files, (uint8_t)kind);
@@ -199,7 +201,7 @@ static int by_key(const void *key, const void *config)
 
 /* A file of a config that is gone goes too: else the next start reads the old value. */
 static void miss(const struct option_list *options, const struct confman_list *list,
-                 struct rendered *r, bool files)
+                 struct rendered_output *r, bool files)
 {
     for (int i = 0; i < options->n; i++) {
         const char *path = strchr(options->items[i], '=') + 1;
@@ -216,13 +218,13 @@ static void miss(const struct option_list *options, const struct confman_list *l
     }
 }
 
-void rendered_add_secret_key(struct rendered *r, const char *key)
+void rendered_add_secret_key(struct rendered_output *r, const char *key)
 {
     buf_text(&r->secret_keys, key);
     buf_u8(&r->secret_keys, 0);
 }
 
-static bool held_secret(const struct rendered *r, const char *key)
+static bool held_secret(const struct rendered_output *r, const char *key)
 {
     const char *keys = (const char *)r->secret_keys.data;
     for (size_t at = 0; at < r->secret_keys.len; at += strlen(keys + at) + 1)
@@ -242,8 +244,8 @@ static bool names_unreadable_path(const char *reason)
 /* A reference that failed is passed as it was written, with a warning. One to a secret is refused,
  * because the program would use a text that anybody can guess as its password or key. The reason
  * names the reference that failed, which may be in another config. */
-static int check_resolved(const struct confman_config *k, const struct rendered *previous,
-                          struct rendered *r)
+static int check_resolved(const struct confman_config *k, const struct rendered_output *previous,
+                          struct rendered_output *r)
 {
     static const char *const secrets[] = { "${secret:", "${vault:", "${env:" };
     if (!k->unresolved)
@@ -284,7 +286,8 @@ static uint64_t hash_config(const struct confman_config *k, uint64_t hash)
 }
 
 static int add_config_file(const struct options *o, struct confman *c,
-                           const struct confman_config *k, const char *path, struct rendered *r)
+                           const struct confman_config *k, const char *path,
+                           struct rendered_output *r)
 {
     bool in_memory = k->secret && process_in_memory(path);
     add_file(r, path, in_memory ? KIND_SECRET : KIND_PLAIN, span_of(k->value, k->value_size));
@@ -293,7 +296,8 @@ static int add_config_file(const struct options *o, struct confman *c,
     return k->template_hash ? refuse_disk(path) : check_file(o, c, k->key, path);
 }
 
-static int add_config_variable(const struct confman_config *k, const char *name, struct rendered *r)
+static int add_config_variable(const struct confman_config *k, const char *name,
+                               struct rendered_output *r)
 {
     struct span value = span_of(k->value, k->value_size);
     if (k->template_hash)
@@ -302,7 +306,7 @@ static int add_config_variable(const struct confman_config *k, const char *name,
 }
 
 int render_configs(const struct options *o, struct confman *c, const struct confman_list *list,
-                   const struct rendered *previous, struct rendered *r)
+                   const struct rendered_output *previous, struct rendered_output *r)
 {
     int status = EXIT_DONE;
     size_t skip = option_text(o, "prefix") ? strlen(option_text(o, "prefix")) : 0;
@@ -340,7 +344,7 @@ int render_configs(const struct options *o, struct confman *c, const struct conf
 /* ---- secrets ---- */
 
 static int take_member(const char *body, size_t size, const char *spec, const char *member,
-                       size_t member_len, const char *to, struct rendered *r)
+                       size_t member_len, const char *to, struct rendered_output *r)
 {
     char why[JSONR_WHY_MAX], name[NAME_MAX_BYTES];
     json_t *json = NULL;
@@ -378,7 +382,7 @@ static int take_member(const char *body, size_t size, const char *spec, const ch
 
 /* PATH#NAME=VARIABLE or PATH#NAME=/FILE */
 static int render_secret(const struct options *o, struct confman *c, const char *spec,
-                         struct rendered *r)
+                         struct rendered_output *r)
 {
     const char *hash = strrchr(spec, '#'), *equals = hash ? strchr(hash, '=') : NULL;
     struct confman_answer *answer = NULL;
@@ -407,7 +411,7 @@ static int render_secret(const struct options *o, struct confman *c, const char 
     return status;
 }
 
-int render_secrets(const struct options *o, struct confman *c, struct rendered *r)
+int render_secrets(const struct options *o, struct confman *c, struct rendered_output *r)
 {
     int status = EXIT_DONE;
     r->has_secrets |= option_list(o, "secret")->n > 0;
@@ -510,7 +514,7 @@ int render_check_options(const struct options *o)
 
 /* ---- to the program ---- */
 
-char **rendered_environment(const struct rendered *r, struct arena *arena)
+char **rendered_environment(const struct rendered_output *r, struct arena *arena)
 {
     size_t n = 0, k = 0;
     while (environ[n])
@@ -590,7 +594,8 @@ static enum err step_file(enum write_step step, const char *path, const char *te
     return e;
 }
 
-static enum err step_all_files(const struct rendered *r, enum write_step step, struct arena *arena)
+static enum err step_all_files(const struct rendered_output *r, enum write_step step,
+                               struct arena *arena)
 {
     struct span rest = buf_all(&r->files);
     struct rendered_file f;
@@ -604,7 +609,7 @@ static enum err step_all_files(const struct rendered *r, enum write_step step, s
     return e;
 }
 
-int rendered_write(const struct rendered *r)
+int rendered_write(const struct rendered_output *r)
 {
     struct arena arena;
     struct rendered_file f;

@@ -72,7 +72,7 @@ struct running {
     uint64_t started_secrets_hash; /* secret_variables_hash at the program's start */
     struct process_group group;
     struct last_good_cache cache;
-    struct rendered now;
+    struct rendered_output now;
 };
 
 static int64_t drain_seconds(const struct options *o)
@@ -83,7 +83,7 @@ static int64_t drain_seconds(const struct options *o)
 /* ---- what it gets ---- */
 
 /* Reads the configs, and the matching snapshot for the cache file. */
-static enum confman_code read_copy(struct running *r, struct rendered *out,
+static enum confman_code read_copy(struct running *r, struct rendered_output *out,
                                    struct confman_list **list)
 {
     struct confman_error e;
@@ -103,7 +103,7 @@ static enum confman_code read_copy(struct running *r, struct rendered *out,
     return code;
 }
 
-static void hash_configs(const struct confman_list *list, struct rendered *out)
+static void hash_configs(const struct confman_list *list, struct rendered_output *out)
 {
     for (size_t i = 0; i < list->count; i++) {
         const struct confman_config *k = list->configs[i];
@@ -115,7 +115,7 @@ static void hash_configs(const struct confman_list *list, struct rendered *out)
     }
 }
 
-static int render(struct running *r, struct rendered *out)
+static int render(struct running *r, struct rendered_output *out)
 {
     struct confman_list *list = NULL;
     rendered_open(out);
@@ -382,7 +382,7 @@ static void on_rotation_due(void *context)
 
 /* Postpones a change of secrets alone to this instance's time within --spread, so that a fleet does
  * not restart at once. Returns false if the change is to be applied now. */
-static bool postpone_rotation(struct running *r, const struct rendered *next)
+static bool postpone_rotation(struct running *r, const struct rendered_output *next)
 {
     if (!option_flag(r->o, "follow-secrets") || next->configs_hash != r->now.configs_hash ||
         r->rotation == ROTATION_DUE)
@@ -396,7 +396,7 @@ static bool postpone_rotation(struct running *r, const struct rendered *next)
 }
 
 /* Without --follow-secrets, a new version of a secret waits for the next change of configs. */
-static bool ignores_rotation(const struct running *r, const struct rendered *next)
+static bool ignores_rotation(const struct running *r, const struct rendered_output *next)
 {
     return !option_flag(r->o, "follow-secrets") && !r->unusable &&
            next->templates_hash == r->now.templates_hash && next->values_hash != r->now.values_hash;
@@ -408,7 +408,7 @@ static void retry_later(struct running *r)
 }
 
 /* The program keeps its values, and the new ones are reported as failed. */
-static void reject(struct running *r, struct rendered *next, const char *problem)
+static void reject(struct running *r, struct rendered_output *next, const char *problem)
 {
     r->revision = next->revision;
     r->unusable = true;
@@ -416,7 +416,7 @@ static void reject(struct running *r, struct rendered *next, const char *problem
     tell(r, problem);
 }
 
-static void adopt(struct running *r, const struct rendered *next)
+static void adopt(struct running *r, const struct rendered_output *next)
 {
     rendered_close(&r->now);
     r->now = *next;
@@ -429,7 +429,7 @@ static void adopt(struct running *r, const struct rendered *next)
 static void on_due(void *context)
 {
     struct running *r = context;
-    struct rendered next;
+    struct rendered_output next;
     int64_t early = r->started_ms + r->gap_ms - loop_clock_us() / 1000;
     if (r->stopping || r->ending)
         return;

@@ -12,7 +12,7 @@ struct confman;
 
 /* The variables and files that the program gets. They are rebuilt from all configs and secrets, and
  * compared with the previous ones to detect a change. */
-struct rendered {
+struct rendered_output {
     struct buf variables;   /* "NAME=value", each ended by NUL */
     struct buf files;       /* path, NUL, enum file_kind (1 byte), length (varint), value */
     struct buf secret_keys; /* NUL-terminated keys of the configs that contain a secret */
@@ -30,9 +30,9 @@ struct rendered {
     /* libconfman's snapshot of the configs, which is saved to --cache-file; may be NULL. */
     struct confman_answer *snapshot;
 };
-void rendered_open(struct rendered *r);
-void rendered_close(struct rendered *r); /* wipes the buffers, which may hold secrets */
-bool rendered_same(const struct rendered *a, const struct rendered *b);
+void rendered_open(struct rendered_output *r);
+void rendered_close(struct rendered_output *r); /* wipes the buffers, which may hold secrets */
+bool rendered_same(const struct rendered_output *a, const struct rendered_output *b);
 /* Validates the output options, and warns if --map or --file repeats a key. Prints an error and
  * returns EXIT_USAGE if an output file would overwrite a device, a pipe, the cache file or the
  * cache's key file. */
@@ -41,22 +41,22 @@ int render_check_options(const struct options *o);
  * returns EXIT_USAGE if a value is invalid for a variable, or if a secret would be stored on
  * disk. */
 int render_configs(const struct options *o, struct confman *c, const struct confman_list *list,
-                   const struct rendered *previous, struct rendered *r);
-void rendered_add_secret_key(struct rendered *r, const char *key);
-int render_secrets(const struct options *o, struct confman *c, struct rendered *r);
+                   const struct rendered_output *previous, struct rendered_output *r);
+void rendered_add_secret_key(struct rendered_output *r, const char *key);
+int render_secrets(const struct options *o, struct confman *c, struct rendered_output *r);
 /* Call this after the other render functions. Prints an error and returns EXIT_USAGE if two
  * variables have the same name. */
-int render_end(const struct rendered *r);
+int render_end(const struct rendered_output *r);
 /* True if the variable can decide which code a program runs, so that the author of a config must
  * not be able to set it (unsafe_env.c). */
 bool env_var_can_inject_code(const char *variable);
 /* Returns this process's environment with r's variables added or replaced. The array is in the
  * arena, and points into r. */
-char **rendered_environment(const struct rendered *r, struct arena *arena);
+char **rendered_environment(const struct rendered_output *r, struct arena *arena);
 /* Writes the program's files and removes obsolete ones. No file is replaced if any of them cannot
  * be written, or if a file with a secret would be stored on disk instead of in a memory file system
  * such as tmpfs. */
-int rendered_write(const struct rendered *r);
+int rendered_write(const struct rendered_output *r);
 /* Replaces a file atomically and syncs its data. Only its owner can read it. */
 enum err write_private_file(const char *path, struct span data) MUST_CHECK;
 /* Returns the secrets of --secret as "NAMESPACE/PATH", ended by NULL. */
@@ -72,10 +72,10 @@ struct last_good_cache {
  * and returns EXIT_USAGE on failure. */
 int last_good_cache_open(struct last_good_cache *cache, const struct options *o);
 void last_good_cache_close(struct last_good_cache *cache);
-void last_good_cache_save(const struct last_good_cache *cache, const struct rendered *r);
+void last_good_cache_save(const struct last_good_cache *cache, const struct rendered_output *r);
 /* Fills r, which must be empty, from the encrypted cache file that includes secrets. Returns false
  * if there are no such saved values. */
-bool last_good_cache_decrypt(const struct last_good_cache *cache, struct rendered *r);
+bool last_good_cache_decrypt(const struct last_good_cache *cache, struct rendered_output *r);
 
 /* Validates the options for registering the program as a service (service.c). Prints an error and
  * returns EXIT_USAGE if they are invalid. */

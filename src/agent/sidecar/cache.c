@@ -62,7 +62,7 @@ static struct span merge_with_cache(struct relay *r, const struct xds_response *
             xds_list_append(&r->turn, &out.resources, *found);
     }
     map_close(&by_name);
-    if (xds_type_responses_list_all_resources(news->type))
+    if (xds_type_requires_full_state(news->type))
         out.resources = news->resources;
     return xds_encode_response(&out, &r->turn);
 }
@@ -80,7 +80,7 @@ void xds_relay_merge_into_cache(struct relay *r, const struct xds_response *news
 struct span xds_relay_get_cached_response(struct relay *r, const struct xds_request *request)
 {
     struct span all = buf_all(&r->cache[request->type]);
-    if (!all.len || xds_type_responses_list_all_resources(request->type))
+    if (!all.len || xds_type_requires_full_state(request->type))
         return all;
     return merge_with_cache(r, &(struct xds_response){ .type = request->type }, &request->names);
 }

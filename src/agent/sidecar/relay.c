@@ -521,7 +521,7 @@ static void tick(void *context)
     if (r->save_ms && now >= r->save_ms)
         xds_relay_save_cache(r);
     if (r->report_ms && now >= r->report_ms && r->links && r->links->live)
-        send_message(&r->links->member, xds_relay_encode_requests_per_caller(r));
+        send_message(&r->links->member, xds_relay_encode_request_count_report(r));
     loop_timer_set(r->loop, &r->tick, now + TICK_MS);
 }
 

@@ -113,7 +113,7 @@ struct sidecar {
     const char *id, *app, *inbound, *proxy, *admin;
     int mesh_port;
     uint64_t bootstrap_hash;
-    struct rendered variables;
+    struct rendered_output variables;
     /* The supervisor opens these descriptors, so that they stay open when the relay process
      * restarts. */
     int xds_fd, status_fd, callers_fd;
@@ -182,5 +182,5 @@ void xds_relay_merge_into_cache(struct relay *r, const struct xds_response *resp
                                 const struct xds_list *names);
 struct span xds_relay_get_cached_response(struct relay *r, const struct xds_request *request);
 void xds_relay_read_access_log(void *relay, int fd, int events);
-struct span xds_relay_encode_requests_per_caller(struct relay *r);
+struct span xds_relay_encode_request_count_report(struct relay *r);
 void xds_relay_accept_status_conn(void *relay, int fd, int events);

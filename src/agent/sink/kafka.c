@@ -166,7 +166,7 @@ static bool list_kafka(struct target *t)
     memcpy(expected, t->position, POSITION_MAX);
     if (!t->read_only && !read_position(t))
         return false;
-    return (strcmp(expected, t->position) == 0 || sink_set_feed_position_mismatch_error(t)) &&
+    return (strcmp(expected, t->position) == 0 || sink_report_position_mismatch(t)) &&
            kafka_read_topic(t->connection, KAFKA_DATA, 0, on_data_record, t);
 }
 
@@ -179,7 +179,7 @@ static bool close_kafka(struct target *t)
 const struct target_ops kafka_target = { .open = open_kafka,
                                          .write = write_kafka,
                                          .list = list_kafka,
-                                         .digest = sink_compute_change_message_digest,
+                                         .digest = sink_hash_change,
                                          .check = check_kafka,
                                          .close = close_kafka,
                                          .large_batches = true };

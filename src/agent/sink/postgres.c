@@ -174,7 +174,7 @@ static bool write_postgres(struct target *t)
                                 .parameters = move,
                                 .n = 3 };
     return begin_txn(t) && postgres_run_query(t->connection, &q) &&
-           (q.rows == 1 || sink_set_feed_position_mismatch_error(t)) &&
+           (q.rows == 1 || sink_report_position_mismatch(t)) &&
            apply(t, t->batch.changes, t->batch.n) && run_sql(t, "COMMIT");
 }
 
@@ -242,8 +242,7 @@ static bool check_postgres(struct target *t)
                          "SELECT position, 'configurations'::regclass, 'feature_flags'::regclass "
                          "FROM confman_sink WHERE name = $1::text",
                          now) &&
-           (strcmp(now, t->position) == 0 || sink_set_feed_position_mismatch_error(t)) &&
-           inspect_tables(t);
+           (strcmp(now, t->position) == 0 || sink_report_position_mismatch(t)) && inspect_tables(t);
 }
 
 static bool close_postgres(struct target *t)

@@ -5,7 +5,7 @@
 #include "cli/output.h"
 
 struct redis *redis_open_url(const struct sink_url *url, const char *password, const char *ca_file,
-                             int64_t timeout_s, struct alloc *alloc, struct sink_error *fault)
+                             int64_t timeout_s, struct alloc *alloc, struct sink_error *error)
 {
     const struct redis_options o = { .scheme = url->scheme,
                                      .hosts = url->hosts,
@@ -15,7 +15,7 @@ struct redis *redis_open_url(const struct sink_url *url, const char *password, c
                                      .password = password[0] ? password : url->password,
                                      .ca_file = ca_file,
                                      .timeout_s = timeout_s };
-    return redis_open(&o, alloc, fault);
+    return redis_open(&o, alloc, error);
 }
 
 static struct span position_key(struct target *t)
@@ -40,7 +40,7 @@ static bool expect_position(struct target *t)
 {
     char now[POSITION_MAX];
     return watch_position(t, now) &&
-           (strcmp(now, t->position) == 0 || sink_set_feed_position_mismatch_error(t));
+           (strcmp(now, t->position) == 0 || sink_report_position_mismatch(t));
 }
 
 static bool open_redis(struct target *t)
@@ -88,7 +88,7 @@ static bool transact(struct target *t, bool news)
         RESP_COMMAND(out, SPAN("SET"), position_key(t), span_text(t->batch.position));
     RESP_COMMAND(out, SPAN("EXEC"));
     return redis_skip_items(t->connection, 1 + n) && redis_read_item(t->connection, &results) &&
-           (results.type == RESP_ARRAY || sink_set_feed_position_mismatch_error(t)) &&
+           (results.type == RESP_ARRAY || sink_report_position_mismatch(t)) &&
            redis_skip_items(t->connection, n);
 }
 
@@ -172,7 +172,7 @@ static bool close_redis(struct target *t)
 const struct target_ops redis_target = { .open = open_redis,
                                          .write = write_redis,
                                          .list = list_redis,
-                                         .digest = sink_compute_change_message_digest,
+                                         .digest = sink_hash_change,
                                          .check = check_redis,
                                          .refresh = refresh_redis,
                                          .close = close_redis };

@@ -77,7 +77,7 @@ struct runner {
     struct worker *worker;
     const struct target_ops *ops;
     struct target target;
-    struct session session;
+    struct sink_session session;
     enum stage stage;
     struct arena arena; /* holds the page of changes that is being written */
     /* The next page of changes. With a backlog, it is read while the previous page is being written
@@ -485,7 +485,7 @@ static int compare(struct runner *r, bool any_version, bool *gaps)
         for (size_t i = 0; i < page.n; i++) {
             const struct feed_change *c = &page.changes[i];
             struct sink_entry *e = sink_entries_find(content, c);
-            if (e && (any_version || sink_entry_matches_change_version(&r->target, e, c)))
+            if (e && (any_version || sink_entry_was_written_from_change(&r->target, e, c)))
                 e->verified = true;
             *gaps = *gaps || !e || !e->present;
         }

@@ -35,19 +35,19 @@ static int64_t *number_at(struct sink_report *r, size_t i)
     return (void *)((char *)r + numbers[i].offset);
 }
 
-void sink_session_init(struct session *s, const struct options *o,
+void sink_session_init(struct sink_session *s, const struct options *o,
                        const struct sink_settings *settings, struct arena *arena)
 {
-    *s = (struct session){ .options = *o,
-                           .settings = settings,
-                           .name = o->args[1],
-                           .shown = sink_url_format_redacted(&settings->url, arena),
-                           .endpoints = arena_text(arena, span_text(o->endpoint)) };
+    *s = (struct sink_session){ .options = *o,
+                                .settings = settings,
+                                .name = o->args[1],
+                                .shown = sink_url_format_redacted(&settings->url, arena),
+                                .endpoints = arena_text(arena, span_text(o->endpoint)) };
     s->options.quiet = true;
     arena_open(&s->arena, &cli_heap);
 }
 
-void sink_session_free(struct session *s)
+void sink_session_free(struct sink_session *s)
 {
     if (s->client)
         client_close(s->client);
@@ -56,7 +56,7 @@ void sink_session_free(struct session *s)
 
 /* ---- calls ---- */
 
-static bool ensure_connected(struct session *s)
+static bool ensure_connected(struct sink_session *s)
 {
     s->options.endpoint = s->endpoints;
     if (!s->client)
@@ -66,7 +66,7 @@ static bool ensure_connected(struct session *s)
 
 /* Returns status. After a failure it drops the connection, so that the next call logs in again and
  * tries another member first. */
-static int finish_call(struct session *s, int status)
+static int finish_call(struct sink_session *s, int status)
 {
     if (status == EXIT_DONE || status == SESSION_COMPACTED || !s->client)
         return status;
@@ -89,7 +89,7 @@ static int finish_call(struct session *s, int status)
 }
 
 /* Makes a gRPC call, and closes the request buffer. */
-static int call(struct session *s, const char *path, struct buf *request, struct span *answer)
+static int call(struct sink_session *s, const char *path, struct buf *request, struct span *answer)
 {
     int status =
         ensure_connected(s) ? client_call(s->client, path, request, answer) : EXIT_UNREACHABLE;
@@ -104,14 +104,14 @@ static int malformed(void)
     return cli_error(EXIT_UNREACHABLE, "the server's answer is malformed");
 }
 
-static struct span key_of(struct session *s, const char *suffix)
+static struct span key_of(struct sink_session *s, const char *suffix)
 {
     return arena_format_span(&s->arena, FEED_SINKS "%s%s", s->name, suffix);
 }
 
 /* Runs `op` in a transaction, but only if the sink's lock key (FEED_RUNNER) is attached to `lease`.
  * With lease 0, it runs only if no process holds the lock. */
-static int txn_if_lease(struct session *s, int64_t lease, struct pb_request_op *op,
+static int txn_if_lease(struct sink_session *s, int64_t lease, struct pb_request_op *op,
                         struct pb_txn_response *out)
 {
     struct pb_compare holder = { .which_target_union = FIELD_LEASE,
@@ -138,7 +138,7 @@ static int txn_if_lease(struct session *s, int64_t lease, struct pb_request_op *
 
 /* ---- the lease ---- */
 
-static int grant(struct session *s)
+static int grant(struct sink_session *s)
 {
     struct buf request;
     struct span answer;
@@ -152,7 +152,7 @@ static int grant(struct session *s)
 
 /* Returns a checksum of a webhook's URL path and query, to distinguish webhooks on the same host.
  * Only the checksum is stored, because the path or query may contain a credential. */
-static const char *path_checksum(struct session *s)
+static const char *path_checksum(struct sink_session *s)
 {
     const struct sink_url *url = &s->settings->url;
     if (s->settings->type != SINK_WEBHOOK)
@@ -162,14 +162,14 @@ static const char *path_checksum(struct session *s)
 }
 
 /* Returns the prefix of all change feed positions of this cluster. */
-static const char *position_prefix(struct session *s)
+static const char *position_prefix(struct sink_session *s)
 {
     return arena_format(&s->arena, "%016" PRIx64 ":", s->cluster);
 }
 
 /* Loads the stored status report, unless it describes another target. Reports from older versions
  * have no path_checksum or position_prefix. */
-static void load_report(struct session *s, struct span text)
+static void load_report(struct sink_session *s, struct span text)
 {
     char why[JSONR_WHY_MAX];
     const char *target, *position = "", *path = NULL, *error = "", *prefix = "";
@@ -196,7 +196,7 @@ static void load_report(struct session *s, struct span text)
     json_decref(report);
 }
 
-static int read_report(struct session *s)
+static int read_report(struct sink_session *s)
 {
     struct pb_range_request range = { .key = key_of(s, FEED_STATUS) };
     struct pb_request_op op = { .which_request = FIELD_RANGE, .request_range = &range };
@@ -210,7 +210,7 @@ static int read_report(struct session *s)
     return status;
 }
 
-int sink_session_read_status_without_lease(struct session *s, bool *active)
+int sink_session_read_status(struct sink_session *s, bool *active)
 {
     arena_reset(&s->arena);
     struct pb_range_request range = { .key = key_of(s, FEED_STATUS) };
@@ -235,7 +235,7 @@ int sink_session_read_status_without_lease(struct session *s, bool *active)
 }
 
 /* Enforces the limit on sinks. The check is skipped if the user is not allowed to list sinks. */
-static int check_sink_limit(struct session *s)
+static int check_sink_limit(struct sink_session *s)
 {
     char why[JSONR_WHY_MAX];
     struct span answer;
@@ -257,7 +257,7 @@ static int check_sink_limit(struct session *s)
                                                         "confman sink delete forgets one");
 }
 
-int sink_session_acquire_lease(struct session *s)
+int sink_session_acquire_lease(struct sink_session *s)
 {
     struct pb_txn_response r;
     arena_reset(&s->arena);
@@ -278,7 +278,7 @@ int sink_session_acquire_lease(struct session *s)
     return status == EXIT_DONE && r.succeeded ? read_report(s) : status;
 }
 
-int sink_session_renew_lease(struct session *s)
+int sink_session_renew_lease(struct sink_session *s)
 {
     struct pb_lease_keep_alive_response r;
     struct buf request;
@@ -300,7 +300,7 @@ int sink_session_renew_lease(struct session *s)
     return EXIT_DONE;
 }
 
-void sink_session_release_lease(struct session *s)
+void sink_session_release_lease(struct sink_session *s)
 {
     struct buf request;
     struct span answer;
@@ -313,7 +313,7 @@ void sink_session_release_lease(struct session *s)
     (void)call(s, "/etcdserverpb.Lease/LeaseRevoke", &request, &answer);
 }
 
-int sink_session_write_status(struct session *s)
+int sink_session_write_status(struct sink_session *s)
 {
     arena_reset(&s->arena);
     const char *const texts[][2] = { { "type", sink_type_name(s->settings->type) },
@@ -366,8 +366,9 @@ static int page_error_status(struct span answer, bool deletions)
     return status;
 }
 
-static int read_page(struct session *s, const struct feed_cursor *cursor, const struct span *from,
-                     bool deletions, struct arena *arena, struct feed_page *out)
+static int read_page(struct sink_session *s, const struct feed_cursor *cursor,
+                     const struct span *from, bool deletions, struct arena *arena,
+                     struct feed_page *out)
 {
     struct buf path;
     struct span answer = SPAN_NONE;
@@ -400,13 +401,13 @@ static int read_page(struct session *s, const struct feed_cursor *cursor, const 
     return finish_call(s, status);
 }
 
-int sink_session_read_feed_page(struct session *s, const struct feed_cursor *cursor,
+int sink_session_read_feed_page(struct sink_session *s, const struct feed_cursor *cursor,
                                 const struct span *from, struct arena *arena, struct feed_page *out)
 {
     return read_page(s, cursor, from, false, arena, out);
 }
 
-int sink_read_deletions(struct session *s, const struct feed_cursor *cursor, struct span from,
+int sink_read_deletions(struct sink_session *s, const struct feed_cursor *cursor, struct span from,
                         struct arena *arena, struct feed_page *out)
 {
     return read_page(s, cursor, &from, true, arena, out);

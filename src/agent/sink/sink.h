@@ -108,8 +108,8 @@ bool sink_entry_is_up_to_date(struct target *t, const struct sink_entry *e,
 /* True if the target's entry `e` was written by a sink from the change `c`. The version numbers
  * must match, and so must either the timestamps or the values. One of those two is enough, because
  * a user may have edited the value, or an SQL trigger may have changed the timestamp. */
-bool sink_entry_matches_change_version(struct target *t, const struct sink_entry *e,
-                                       const struct feed_change *c);
+bool sink_entry_was_written_from_change(struct target *t, const struct sink_entry *e,
+                                        const struct feed_change *c);
 /* True if the listed entry is present, and is selected by the sink's settings. */
 bool sink_entry_is_in_scope(const struct target *t, const struct sink_entry *e);
 /* Returns the first entry, starting at e, that is present and selected by the sink's settings, or
@@ -121,7 +121,7 @@ const struct sink_entry *sink_first_unverified_entry(const struct target *t);
 /* Adds a message that was read from Redis or Kafka to t->content. c names its config or flag. */
 struct sink_entry *sink_add_entry_from_message(struct target *t, struct feed_change *c,
                                                struct span message);
-uint64_t sink_compute_change_message_digest(struct target *t, const struct feed_change *c);
+uint64_t sink_hash_change(struct target *t, const struct feed_change *c);
 void sink_set_feed_position(char position[POSITION_MAX], struct span text);
 /* Opens the buffer `out` and writes the start of a feed position, "CLUSTER:SCOPE:". SCOPE is a
  * checksum of the settings that select the data (prefix, environments, flags), because changing
@@ -129,13 +129,13 @@ void sink_set_feed_position(char position[POSITION_MAX], struct span text);
 void sink_format_feed_position_prefix(const struct target *t, struct buf *out);
 /* Records the error that the feed position stored at the target is not the expected one. Returns
  * false. */
-bool sink_set_feed_position_mismatch_error(struct target *t);
+bool sink_report_position_mismatch(struct target *t);
 /* Returns false and records an error if another cluster wrote the given feed position and the
  * "overwrite" setting is off. */
 bool sink_target_check_same_cluster(struct target *t, const char *position);
 /* Connects to the Redis server at a URL. `confman import` uses this function too. */
 struct redis *redis_open_url(const struct sink_url *url, const char *password, const char *ca_file,
-                             int64_t timeout_s, struct alloc *alloc, struct sink_error *fault);
+                             int64_t timeout_s, struct alloc *alloc, struct sink_error *error);
 
 /* ---- the session with the confman server ---- */
 
@@ -153,7 +153,7 @@ struct sink_report {
     int64_t unchecked; /* 1 if the target is not checked periodically */
 };
 
-struct session {
+struct sink_session {
     struct options options;
     const struct sink_settings *settings;
     /* `shown` is the target's URL without credentials, for display. */
@@ -172,27 +172,27 @@ struct session {
 
 /* Returned instead of an exit status if the changes after the cursor have been compacted. */
 enum { SESSION_COMPACTED = 100 };
-void sink_session_init(struct session *s, const struct options *o,
+void sink_session_init(struct sink_session *s, const struct options *o,
                        const struct sink_settings *settings, struct arena *arena);
-void sink_session_free(struct session *s);
+void sink_session_free(struct sink_session *s);
 /* Reads the sink's last status report without acquiring the lease. Sets *active if a runner holds
  * the lease and does not report an error. */
-int sink_session_read_status_without_lease(struct session *s, bool *active);
+int sink_session_read_status(struct sink_session *s, bool *active);
 /* Tries to become the sink's active runner by attaching its runner key to a new lease. On success,
  * reads the sink's last status report. */
-int sink_session_acquire_lease(struct session *s);
-int sink_session_renew_lease(struct session *s); /* renews the lease if a renewal is due */
-int sink_session_write_status(struct session *s);
-void sink_session_release_lease(struct session *s);
+int sink_session_acquire_lease(struct sink_session *s);
+int sink_session_renew_lease(struct sink_session *s); /* renews the lease if a renewal is due */
+int sink_session_write_status(struct sink_session *s);
+void sink_session_release_lease(struct sink_session *s);
 /* Reads the next page of changes after the cursor. If `from` is not NULL, reads a page of the
  * snapshot at the cursor's revision instead (0 means the newest), starting at that page token. */
-int sink_session_read_feed_page(struct session *s, const struct feed_cursor *cursor,
+int sink_session_read_feed_page(struct sink_session *s, const struct feed_cursor *cursor,
                                 const struct span *from, struct arena *arena,
                                 struct feed_page *out);
 /* Reads a page of the names that were deleted after the cursor, even if the cursor's revision is
  * compacted. Returns SESSION_COMPACTED if the cursor is not from this cluster's history, or if the
  * server's release lacks this request. */
-int sink_read_deletions(struct session *s, const struct feed_cursor *cursor, struct span from,
+int sink_read_deletions(struct sink_session *s, const struct feed_cursor *cursor, struct span from,
                         struct arena *arena, struct feed_page *out);
 
 int sink_run(const struct options *o, const struct sink_settings *settings, struct arena *arena);

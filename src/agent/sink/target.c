@@ -54,7 +54,7 @@ void sink_format_feed_position_prefix(const struct target *t, struct buf *out)
     buf_format(out, "%s%08" PRIx32 ":", t->cluster, scope);
 }
 
-bool sink_set_feed_position_mismatch_error(struct target *t)
+bool sink_report_position_mismatch(struct target *t)
 {
     return sink_set_error(
         &t->fault, false,
@@ -79,8 +79,8 @@ bool sink_entry_is_up_to_date(struct target *t, const struct sink_entry *e,
     return e->digest == digest;
 }
 
-bool sink_entry_matches_change_version(struct target *t, const struct sink_entry *e,
-                                       const struct feed_change *c)
+bool sink_entry_was_written_from_change(struct target *t, const struct sink_entry *e,
+                                        const struct feed_change *c)
 {
     return (e && e->present && e->version == c->version && e->updated_ms == c->updated_ms) ||
            sink_entry_is_up_to_date(t, e, c);
@@ -116,7 +116,7 @@ struct sink_entry *sink_add_entry_from_message(struct target *t, struct feed_cha
     return e;
 }
 
-uint64_t sink_compute_change_message_digest(struct target *t, const struct feed_change *c)
+uint64_t sink_hash_change(struct target *t, const struct feed_change *c)
 {
     struct buf message;
     buf_open(&message, &t->heap);

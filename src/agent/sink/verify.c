@@ -14,7 +14,7 @@ enum { WAIT_STEP_MS = 100, PRINTED_MAX = 1000 };
 
 struct verifier {
     struct target target;
-    struct session session;
+    struct sink_session session;
     struct arena arena; /* holds one page */
     struct feed_cursor cursor;
     /* The configs and flags that changed after the compared revision (`cursor`). */
@@ -38,7 +38,7 @@ static int read_page(struct verifier *v, const struct feed_cursor *cursor, const
 static int is_runner_behind(struct verifier *v, bool *behind)
 {
     struct feed_page page = { .more = true };
-    int status = sink_session_read_status_without_lease(&v->session, behind);
+    int status = sink_session_read_status(&v->session, behind);
     const char *colon = strrchr(v->session.report.position, ':');
     if (status != EXIT_DONE || !*behind || !colon ||
         !feed_cursor_parse(span_text(colon + 1), &page.cursor))

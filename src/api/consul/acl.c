@@ -298,7 +298,7 @@ static void translate_keys(struct consul_acl *a)
 
 /* Translates rules for events or prepared queries, whose keys start with "NAME/". An event's name
  * cannot contain a slash. */
-static void translate_names(struct consul_acl *a, enum acl_kind kind, enum keys_name root)
+static void translate_names(struct consul_acl *a, enum acl_kind kind, enum keys_prefix_id root)
 {
     struct regions out = { .acl = a };
     for (const struct acl_rule *r = a->rules.items; r < a->rules.items + a->rules.n; r++) {
@@ -327,7 +327,7 @@ static void translate_sessions(struct consul_acl *a)
  * granted only on the registrations, because that is all that a lookup checks. */
 static void add_catalog_region(struct regions *out, struct span rest, bool prefix, enum level level)
 {
-    static const enum keys_name roots[] = { KEYS_HEALTH, KEYS_MAINTENANCE, KEYS_SERVICE };
+    static const enum keys_prefix_id roots[] = { KEYS_HEALTH, KEYS_MAINTENANCE, KEYS_SERVICE };
     for (size_t i = 0; i < sizeof(roots) / sizeof(*roots); i++)
         add_region(out,
                    ARENA_JOIN(out->acl->arena, keys_prefix(roots[i]), SPAN(CATALOG_NS "/"), rest),

@@ -20,7 +20,7 @@ static void check_permissions(const struct consul_acl *a)
         CHECK(span_compare(before, p->key) <= 0);
         before = p->range_end.len ? p->range_end : p->key;
         CHECK(span_compare(p->key, before) <= 0);
-        CHECK(span_compare(before, keys_prefix_end((enum keys_name)row)) <= 0);
+        CHECK(span_compare(before, keys_prefix_end((enum keys_prefix_id)row)) <= 0);
     }
 }
 

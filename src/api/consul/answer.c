@@ -65,11 +65,11 @@ static void answer_agent_services(struct consul_response_writer *t)
     for (uint32_t i = 0; a && i < a->instances.n && consul_response_within_budget(t); i++) {
         if (!is_visible(t, a->instances.items[i]))
             continue;
-        consul_load_instance(t, a->instances.items[i], &s);
-        struct mark mark = consul_begin_list_item(t);
+        consul_parse_instance_record(t, a->instances.items[i], &s);
+        struct list_item_start mark = consul_begin_list_item(t);
         jsonw_key(&t->w, s.id);
         consul_write_service(t, &s, true);
-        (void)consul_end_list_item_and_apply_filter(t, mark, true);
+        (void)consul_end_list_item(t, mark, true);
     }
     jsonw_object_end(&t->w);
 }
@@ -85,7 +85,7 @@ static void answer_agent_checks(struct consul_response_writer *t)
     for (uint32_t i = 0; a && i < a->instances.n && consul_response_within_budget(t); i++) {
         if (!is_visible(t, a->instances.items[i]))
             continue;
-        consul_load_instance(t, a->instances.items[i], &s);
+        consul_parse_instance_record(t, a->instances.items[i], &s);
         consul_write_instance_checks(t, &s);
     }
     jsonw_object_end(&t->w);
@@ -123,7 +123,7 @@ static void answer_agent_service(struct consul_response_writer *t)
     struct consul_parsed_instance s;
     const struct catalog_instance *i = find_caller_instance(t);
     if (i)
-        consul_load_instance(t, i, &s);
+        consul_parse_instance_record(t, i, &s);
     consul_respond_one_service(t, i ? &s : NULL);
 }
 
@@ -131,7 +131,7 @@ static void write_instance_health(struct consul_response_writer *t,
                                   const struct catalog_instance *i)
 {
     struct consul_parsed_instance s;
-    consul_load_instance(t, i, &s);
+    consul_parse_instance_record(t, i, &s);
     jsonw_object(&t->w);
     jsonw_put_text(&t->w, "AggregatedStatus",
                    span_text(catalog_status_text(catalog_instance_status(i))));
@@ -253,7 +253,7 @@ static bool next_instance(struct consul_response_writer *t, struct instance_iter
         const struct catalog_instance *i = e->service->instances.items[e->next++];
         if (!matches_query(t, i))
             continue;
-        consul_load_instance(t, i, out);
+        consul_parse_instance_record(t, i, out);
         return true;
     }
     return false;
@@ -277,9 +277,9 @@ static void answer_health_service(struct consul_response_writer *t)
     struct instance_iterator e = each_instance(t);
     jsonw_array(&t->w);
     while (next_instance(t, &e, &s)) {
-        struct mark mark = consul_begin_list_item(t);
+        struct list_item_start mark = consul_begin_list_item(t);
         write_health_entry(t, &s);
-        (void)consul_end_list_item_and_apply_filter(t, mark, false);
+        (void)consul_end_list_item(t, mark, false);
     }
     jsonw_array_end(&t->w);
 }
@@ -300,7 +300,7 @@ static void write_query_instances(struct consul_response_writer *t,
         *pick = order[--left];
         if (!prepared_query_matches_instance(t->call->query, i, &t->parse))
             continue;
-        consul_load_instance(t, i, &s);
+        consul_parse_instance_record(t, i, &s);
         write_health_entry(t, &s);
         wanted--;
     }
@@ -341,7 +341,7 @@ static void write_catalog_service(struct consul_response_writer *t,
     consul_write_meta(t, "ServiceMeta", r);
     jsonw_put_number(&t->w, "ServicePort", r->port);
     jsonw_put_bool(&t->w, "ServiceEnableTagOverride", r->tag_override);
-    consul_write_empty_mesh_fields(t, "ServiceProxy", "ServiceConnect");
+    consul_write_empty_proxy_and_connect(t, "ServiceProxy", "ServiceConnect");
     consul_write_raft_indexes(t, s->created, s->modified);
     jsonw_object_end(&t->w);
 }
@@ -352,9 +352,9 @@ static void answer_catalog_service(struct consul_response_writer *t)
     struct instance_iterator e = each_instance(t);
     jsonw_array(&t->w);
     while (next_instance(t, &e, &s)) {
-        struct mark mark = consul_begin_list_item(t);
+        struct list_item_start mark = consul_begin_list_item(t);
         write_catalog_service(t, &s);
-        (void)consul_end_list_item_and_apply_filter(t, mark, false);
+        (void)consul_end_list_item(t, mark, false);
     }
     jsonw_array_end(&t->w);
 }
@@ -398,10 +398,10 @@ static bool is_selected(struct consul_response_writer *t, const struct catalog_i
         return false;
     if (!t->call->filter)
         return true;
-    consul_load_instance(t, i, &one);
-    struct mark mark = consul_begin_list_item(t);
+    consul_parse_instance_record(t, i, &one);
+    struct list_item_start mark = consul_begin_list_item(t);
     write_catalog_service(t, &one);
-    bool fit = consul_end_list_item_and_apply_filter(t, mark, false);
+    bool fit = consul_end_list_item(t, mark, false);
     t->w.out->len = mark.at;
     t->w.comma = mark.comma;
     return fit;
@@ -502,9 +502,9 @@ static void answer_nodes(struct consul_response_writer *t)
     jsonw_array(&t->w);
     catalog_iterate_agents(t->view->catalog, t->call->name_space, &walk);
     while ((a = next_node(t, &walk)) != NULL) {
-        struct mark mark = consul_begin_list_item(t);
+        struct list_item_start mark = consul_begin_list_item(t);
         consul_write_node(t, a);
-        (void)consul_end_list_item_and_apply_filter(t, mark, false);
+        (void)consul_end_list_item(t, mark, false);
     }
     jsonw_array_end(&t->w);
 }
@@ -534,12 +534,12 @@ static void answer_catalog_node(struct consul_response_writer *t)
         if (a->instances.items[i]->hidden ||
             !consul_may_read_service(t, a->instances.items[i]->service->key))
             continue;
-        consul_load_instance(t, a->instances.items[i], &s);
-        struct mark mark = consul_begin_list_item(t);
+        consul_parse_instance_record(t, a->instances.items[i], &s);
+        struct list_item_start mark = consul_begin_list_item(t);
         if (named)
             jsonw_key(&t->w, s.id);
         consul_write_service(t, &s, false);
-        (void)consul_end_list_item_and_apply_filter(t, mark, named);
+        (void)consul_end_list_item(t, mark, named);
     }
     (named ? jsonw_object_end : jsonw_array_end)(&t->w);
     jsonw_object_end(&t->w);
@@ -553,7 +553,7 @@ static void write_node_checks(struct consul_response_writer *t, const struct cat
         if (a->instances.items[i]->hidden ||
             !consul_may_read_service(t, a->instances.items[i]->service->key))
             continue;
-        consul_load_instance(t, a->instances.items[i], &s);
+        consul_parse_instance_record(t, a->instances.items[i], &s);
         consul_write_instance_checks(t, &s);
     }
 }
@@ -764,16 +764,16 @@ uint64_t consul_compute_response_index(const struct consul_call *c, const struct
  * recover the real index as the value modulo INDEX_STEP, so no state is kept per client. */
 #define INDEX_STEP UINT64_C(1000000000000)
 
-uint64_t consul_keep_index_monotonic(uint64_t index, uint64_t clients)
+uint64_t consul_keep_index_monotonic(uint64_t index, uint64_t client_index)
 {
-    if (clients <= index || clients > INT64_MAX - INDEX_STEP)
+    if (client_index <= index || client_index > INT64_MAX - INDEX_STEP)
         return index;
-    return index + (clients - index + INDEX_STEP - 1) / INDEX_STEP * INDEX_STEP;
+    return index + (client_index - index + INDEX_STEP - 1) / INDEX_STEP * INDEX_STEP;
 }
 
-bool consul_client_has_seen_newer_index(uint64_t index, uint64_t clients)
+bool consul_client_has_seen_newer_index(uint64_t index, uint64_t client_index)
 {
-    return index < clients || index % INDEX_STEP < clients % INDEX_STEP;
+    return index < client_index || index % INDEX_STEP < client_index % INDEX_STEP;
 }
 
 void consul_run_response_writer(struct consul_response_writer *t,

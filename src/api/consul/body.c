@@ -24,13 +24,13 @@ struct given_service {
 
 /* ---- services ---- */
 
-static bool read_meta(struct reading *r, const struct jdoc *v, void *into)
+static bool read_meta(struct consul_request_parser *r, const struct jdoc *v, void *into)
 {
     struct given_service *s = into;
     return consul_decode_string_map(r, v, "Meta", &s->meta, &s->n_meta);
 }
 
-static bool check_port(struct reading *r, int64_t port)
+static bool check_port(struct consul_request_parser *r, int64_t port)
 {
     return (port >= 0 && port <= UINT16_MAX) ||
            consul_reject(r, 400, "Invalid service port: it is a number from 0 to 65535");
@@ -42,7 +42,7 @@ static const struct member address_members[] = {
     { NULL, SHAPE_EMPTY, 0, NULL },
 };
 
-static bool read_tagged_addresses(struct reading *r, const struct jdoc *v, void *into)
+static bool read_tagged_addresses(struct consul_request_parser *r, const struct jdoc *v, void *into)
 {
     struct given_service *s = into;
     struct catalog_tagged *list = NULL;
@@ -68,14 +68,14 @@ static const struct member weight_members[] = {
     { NULL, SHAPE_EMPTY, 0, NULL },
 };
 
-static bool read_weights(struct reading *r, const struct jdoc *v, void *into)
+static bool read_weights(struct consul_request_parser *r, const struct jdoc *v, void *into)
 {
     struct given_service *s = into;
     s->passing = s->warning = 0;
     return consul_decode_object(r, v, "Weights", weight_members, into);
 }
 
-static bool save_check(struct reading *r, const struct jdoc *v, void *into)
+static bool save_check(struct consul_request_parser *r, const struct jdoc *v, void *into)
 {
     (void)r;
     if (!consul_json_is_empty_or_default(v))
@@ -87,7 +87,7 @@ static bool save_check(struct reading *r, const struct jdoc *v, void *into)
 
 /* Rejects Connect settings. {"SidecarService": {}} is rejected too, because even the empty object
  * requests a sidecar. */
-static bool reject_connect(struct reading *r, const struct jdoc *v, void *into)
+static bool reject_connect(struct consul_request_parser *r, const struct jdoc *v, void *into)
 {
     bool sidecar = false;
     (void)into;
@@ -156,7 +156,7 @@ static const char *meta_error(struct span key, struct span value)
     return value.len > CATALOG_META_VALUE_MAX ? "Value is too long (limit: 512 characters)" : NULL;
 }
 
-static bool check_meta(struct reading *r, const struct given_service *s)
+static bool check_meta(struct consul_request_parser *r, const struct given_service *s)
 {
     if (s->n_meta > CATALOG_META_MAX)
         return consul_reject(r, 400,
@@ -174,7 +174,7 @@ static bool check_meta(struct reading *r, const struct given_service *s)
     return true;
 }
 
-static bool check_weights(struct reading *r, const struct given_service *s)
+static bool check_weights(struct consul_request_parser *r, const struct given_service *s)
 {
     if (s->passing < 1)
         return consul_reject(r, 400, "Invalid Weights: Passing must be greater than 0");
@@ -190,7 +190,7 @@ static bool is_wildcard_address(struct span address)
     return span_is(address, "0.0.0.0") || span_is(address, "::") || span_is(address, "[::]");
 }
 
-static bool read_checks(struct reading *r, const struct given_service *s, size_t n,
+static bool read_checks(struct consul_request_parser *r, const struct given_service *s, size_t n,
                         struct parsed_check *list)
 {
     size_t single = s->check != NULL;
@@ -201,7 +201,7 @@ static bool read_checks(struct reading *r, const struct given_service *s, size_t
     return true;
 }
 
-static bool check_checks(struct reading *r, const struct parsed_check *list, size_t n)
+static bool check_checks(struct consul_request_parser *r, const struct parsed_check *list, size_t n)
 {
     for (size_t i = 0; i < n; i++)
         if (!consul_validate_check(r, &list[i]) || !consul_validate_service_check_id(r, list[i].id))
@@ -214,7 +214,7 @@ static bool check_checks(struct reading *r, const struct parsed_check *list, siz
 
 /* Converts the checks and fills in default names and IDs: "service:ID", or "service:ID:1" and so on
  * if there are several. */
-static void name_checks(struct reading *r, const struct given_service *s,
+static void name_checks(struct consul_request_parser *r, const struct given_service *s,
                         const struct parsed_check *list, size_t n)
 {
     struct catalog_record *record = &r->call->record;
@@ -233,7 +233,7 @@ static void name_checks(struct reading *r, const struct given_service *s,
 
 /* ---- bodies ---- */
 
-static bool check_service(struct reading *r, const struct given_service *s)
+static bool check_service(struct consul_request_parser *r, const struct given_service *s)
 {
     if (!s->name.len)
         return consul_reject(r, 400, "Missing service name");
@@ -245,7 +245,7 @@ static bool check_service(struct reading *r, const struct given_service *s)
     return check_port(r, s->port) && check_weights(r, s) && check_meta(r, s);
 }
 
-bool consul_decode_service(struct reading *r, const struct jdoc *doc)
+bool consul_decode_service(struct consul_request_parser *r, const struct jdoc *doc)
 {
     struct parsed_check *checks = NULL;
     struct given_service s = { .passing = 1, .warning = 1 };
@@ -281,13 +281,13 @@ bool consul_decode_service(struct reading *r, const struct jdoc *doc)
     return true;
 }
 
-bool consul_parse_service(struct reading *r)
+bool consul_parse_service(struct consul_request_parser *r)
 {
     const struct jdoc *doc = NULL;
     return consul_parse_json_body(r, &doc) && consul_decode_service(r, doc);
 }
 
-bool consul_parse_check(struct reading *r)
+bool consul_parse_check(struct consul_request_parser *r)
 {
     const struct jdoc *doc = NULL;
     struct parsed_check c;
@@ -319,7 +319,7 @@ static const struct member update_members[] = {
     { NULL, SHAPE_EMPTY, 0, NULL },
 };
 
-bool consul_decode_check_update(struct reading *r)
+bool consul_decode_check_update(struct consul_request_parser *r)
 {
     const struct jdoc *doc = NULL;
     struct update u = { SPAN_NONE, SPAN_NONE };

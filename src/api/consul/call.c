@@ -8,7 +8,7 @@
 #include "base/number.h"
 #include "base/time.h"
 
-bool consul_reject(struct reading *r, int status, const char *format, ...)
+bool consul_reject(struct consul_request_parser *r, int status, const char *format, ...)
 {
     va_list args;
     va_start(args, format);
@@ -46,7 +46,8 @@ bool consul_parse_bool(struct span s, bool *out)
 
 /* Handles the parameters that are plain flags or whose value is stored unparsed. If a parameter is
  * repeated, the first value is used, as in Consul. */
-static void read_plain_parameter(struct reading *r, struct span name, struct span value)
+static void read_plain_parameter(struct consul_request_parser *r, struct span name,
+                                 struct span value)
 {
     struct consul_call *c = r->call;
     const struct {
@@ -95,7 +96,7 @@ static void read_plain_parameter(struct reading *r, struct span name, struct spa
 }
 
 /* Parses "name:value". As in Consul, a name without a colon has an empty value. */
-static void read_node_meta(struct reading *r, struct span s)
+static void read_node_meta(struct consul_request_parser *r, struct span s)
 {
     const uint8_t *colon = s.len ? memchr(s.data, ':', s.len) : NULL;
     size_t len = colon ? (size_t)(colon - s.data) : s.len;
@@ -110,7 +111,7 @@ static bool is_default(struct span name)
 
 /* Records a query parameter that is not implemented and must not be ignored, because it narrows the
  * request or asks for a guarantee. */
-static void note_unsupported(struct reading *r, struct span name, struct span value)
+static void note_unsupported(struct consul_request_parser *r, struct span name, struct span value)
 {
     static const struct {
         const char *name;
@@ -153,7 +154,7 @@ static struct span resolve_alias(struct span name)
 
 static enum err read_parameter(void *context, struct span name, struct span value)
 {
-    struct reading *r = context;
+    struct consul_request_parser *r = context;
     struct consul_call *c = r->call;
     name = resolve_alias(name);
     read_plain_parameter(r, name, value);
@@ -174,7 +175,7 @@ static enum err read_parameter(void *context, struct span name, struct span valu
     return ERR_OK; /* Unknown parameters are ignored, as in Consul. */
 }
 
-static bool read_blocking_parameters(struct reading *r)
+static bool read_blocking_parameters(struct consul_request_parser *r)
 {
     struct consul_call *c = r->call;
     int64_t ns;
@@ -195,7 +196,7 @@ static bool read_blocking_parameters(struct reading *r)
 
 /* Reads the namespace, and rejects partitions and other unsupported scopes. Ignoring them would
  * make the request affect more than its caller intended. */
-static bool read_scope(struct reading *r)
+static bool read_scope(struct consul_request_parser *r)
 {
     struct consul_call *c = r->call;
     struct span header;
@@ -221,7 +222,7 @@ static bool read_scope(struct reading *r)
                          "Invalid namespace: \"*\" is not offered here; name one namespace");
 }
 
-static bool read_consistency(struct reading *r)
+static bool read_consistency(struct consul_request_parser *r)
 {
     struct consul_call *c = r->call;
     int64_t ns = 0;
@@ -243,7 +244,7 @@ static bool read_consistency(struct reading *r)
     return true;
 }
 
-static bool read_query(struct reading *r)
+static bool read_query(struct consul_request_parser *r)
 {
     struct consul_call *c = r->call;
     enum err e = http_query_each(r->http->query, r->arena, read_parameter, r);
@@ -272,7 +273,7 @@ static bool read_query(struct reading *r)
 
 /* Rejects a write that asks for a dry run, because Consul's API has none. A GET can be a write too,
  * because some Consul routes write on GET. */
-static bool check_dry_run(struct reading *r)
+static bool check_dry_run(struct consul_request_parser *r)
 {
     bool reads = r->call->kind != CONSUL_WRITE && http_method_in_list("GET", r->http->method);
     return reads || !http_wants_dry_run(r->http, r->arena) ||
@@ -281,13 +282,13 @@ static bool check_dry_run(struct reading *r)
 
 /* ---- the read functions of route.def ---- */
 
-static bool consul_parse_nothing(struct reading *r)
+static bool consul_parse_nothing(struct consul_request_parser *r)
 {
     (void)r;
     return true;
 }
 
-static bool consul_parse_id(struct reading *r)
+static bool consul_parse_id(struct consul_request_parser *r)
 {
     return r->call->name.len > 0 ||
            consul_reject(r, 400, "Missing %s ID",
@@ -296,7 +297,7 @@ static bool consul_parse_id(struct reading *r)
 
 /* Reads the ID of a check to deregister. Maintenance is represented as a check, so deregistering
  * that check ends the maintenance. */
-static bool consul_parse_check_id(struct reading *r)
+static bool consul_parse_check_id(struct consul_request_parser *r)
 {
     struct consul_call *c = r->call;
     struct span prefix = SPAN("_service_maintenance:"), id = c->name;
@@ -314,7 +315,7 @@ static bool consul_parse_check_id(struct reading *r)
     return true;
 }
 
-static bool consul_parse_maintenance(struct reading *r)
+static bool consul_parse_maintenance(struct consul_request_parser *r)
 {
     struct consul_call *c = r->call;
     if (c->op == CONSUL_SERVICE_MAINTENANCE && !c->name.len)
@@ -325,7 +326,7 @@ static bool consul_parse_maintenance(struct reading *r)
            consul_reject(r, 400, "Invalid value for enable: \"%.*s\"", SPAN_ARG(r->enable));
 }
 
-static bool consul_parse_heartbeat(struct reading *r)
+static bool consul_parse_heartbeat(struct consul_request_parser *r)
 {
     struct consul_call *c = r->call;
     c->status = c->op == CONSUL_CHECK_WARN   ? SPAN("warning")
@@ -334,7 +335,7 @@ static bool consul_parse_heartbeat(struct reading *r)
     return consul_parse_id(r) && (c->op != CONSUL_CHECK_UPDATE || consul_decode_check_update(r));
 }
 
-static bool read_filter(struct reading *r, const struct filter_field *fields)
+static bool read_filter(struct consul_request_parser *r, const struct filter_field *fields)
 {
     const char *why;
     if (!r->filter.len)
@@ -347,13 +348,13 @@ static bool read_filter(struct reading *r, const struct filter_field *fields)
 
 /* Rejects the request if the path lacks its final name. `what` describes that name for the error
  * message, or is NULL if no name is required. */
-static bool require_name(struct reading *r, const char *what)
+static bool require_name(struct consul_request_parser *r, const char *what)
 {
     return !what || r->call->name.len > 0 || consul_reject(r, 400, "Missing %s", what);
 }
 
 #define READ_FILTERED(name, missing, fields)                                                       \
-    static bool consul_parse_##name(struct reading *r)                                             \
+    static bool consul_parse_##name(struct consul_request_parser *r)                               \
     {                                                                                              \
         return require_name(r, missing) && read_filter(r, fields);                                 \
     }
@@ -368,12 +369,12 @@ READ_FILTERED(health_node, "node name", consul_check_fields)
 READ_FILTERED(health_checks, "service name", consul_check_fields)
 READ_FILTERED(health_state, "check state", consul_check_fields)
 
-static bool consul_parse_health_id(struct reading *r)
+static bool consul_parse_health_id(struct consul_request_parser *r)
 {
     return require_name(r, "serviceID");
 }
 
-static bool consul_parse_health_name(struct reading *r)
+static bool consul_parse_health_name(struct consul_request_parser *r)
 {
     return require_name(r, "service Name");
 }
@@ -383,7 +384,7 @@ static bool consul_parse_health_name(struct reading *r)
 static const struct {
     const char *methods, *path;
     enum consul_kind kind;
-    bool (*read)(struct reading *r);
+    bool (*read)(struct consul_request_parser *r);
 } rows[] = {
 #define CONSUL(NAME, methods, path, kind, read, answer)                                            \
     { methods, path, CONSUL_##kind, consul_parse_##read },
@@ -408,7 +409,7 @@ static bool route_matches(const char *row, struct span path, struct span *name)
     return true;
 }
 
-static bool refuse_method(struct reading *r, const char *methods)
+static bool refuse_method(struct consul_request_parser *r, const char *methods)
 {
     struct buf b;
     buf_open(&b, r->arena->alloc);
@@ -425,7 +426,7 @@ static bool refuse_method(struct reading *r, const char *methods)
 }
 
 /* Redirects to the path without doubled slashes, as Go's ServeMux does. */
-static bool redirect(struct reading *r)
+static bool redirect(struct consul_request_parser *r)
 {
     struct buf b;
     struct span path = r->http->path;
@@ -442,7 +443,7 @@ static bool redirect(struct reading *r)
     return false;
 }
 
-static bool read_path(struct reading *r)
+static bool read_path(struct consul_request_parser *r)
 {
     struct consul_call *c = r->call;
     struct span path = r->http->path;
@@ -483,7 +484,9 @@ void consul_append_cache_key(const struct consul_call *c, struct buf *out)
 bool consul_parse_request(const struct http_request *http, struct arena *arena,
                           struct consul_call *out, struct http_answer *refusal)
 {
-    struct reading r = { .http = http, .arena = arena, .call = out, .refusal = refusal };
+    struct consul_request_parser r = {
+        .http = http, .arena = arena, .call = out, .refusal = refusal
+    };
     *out = (struct consul_call){ .op = 0 };
     return read_path(&r) && read_query(&r) && check_dry_run(&r) && rows[out->op].read(&r);
 }
@@ -491,7 +494,9 @@ bool consul_parse_request(const struct http_request *http, struct arena *arena,
 bool consul_parse_route_and_query(const struct http_request *http, struct arena *arena,
                                   struct consul_call *out, struct http_answer *refusal)
 {
-    struct reading r = { .http = http, .arena = arena, .call = out, .refusal = refusal };
+    struct consul_request_parser r = {
+        .http = http, .arena = arena, .call = out, .refusal = refusal
+    };
     *out = (struct consul_call){ .op = 0 };
     return read_path(&r) && read_query(&r) && check_dry_run(&r);
 }

@@ -10,7 +10,7 @@ enum { ALIAS_INTERVAL_MS = 1000 };
 #define AT(field) offsetof(struct parsed_check, field)
 
 /* Converts {"Name": ["value", ...]} to lines of the form "Name: value". */
-static bool read_headers(struct reading *r, const struct jdoc *v, void *into)
+static bool read_headers(struct consul_request_parser *r, const struct jdoc *v, void *into)
 {
     struct texts *out = &((struct parsed_check *)into)->headers;
     size_t n = 0;
@@ -32,7 +32,7 @@ static bool read_headers(struct reading *r, const struct jdoc *v, void *into)
 }
 
 /* H2PingUseTLS defaults to true, so an absent field must be distinguished from false. */
-static bool read_h2ping_tls(struct reading *r, const struct jdoc *v, void *into)
+static bool read_h2ping_tls(struct consul_request_parser *r, const struct jdoc *v, void *into)
 {
     if (v->type != JDOC_BOOL)
         return consul_reject_wrong_type(r, v, "H2PingUseTLS", "bool");
@@ -100,7 +100,8 @@ static void keep_first_target(struct parsed_check *c)
     }
 }
 
-bool consul_decode_check_fields(struct reading *r, const struct jdoc *v, struct parsed_check *c)
+bool consul_decode_check_fields(struct consul_request_parser *r, const struct jdoc *v,
+                                struct parsed_check *c)
 {
     *c = (struct parsed_check){ .ttl_ms = 0 };
     if (!consul_decode_object(r, v, "Check", members, c))
@@ -162,7 +163,8 @@ static bool is_count(int64_t n)
     return n >= 0 && n <= UINT16_MAX;
 }
 
-static const char *unsupported_error(const struct reading *r, const struct parsed_check *c)
+static const char *unsupported_error(const struct consul_request_parser *r,
+                                     const struct parsed_check *c)
 {
     const char *type;
     if (c->agent_type.len &&
@@ -183,7 +185,7 @@ static const char *unsupported_error(const struct reading *r, const struct parse
                : "a number of results in a row is from 0 to 65535";
 }
 
-bool consul_validate_service_check_id(struct reading *r, struct span id)
+bool consul_validate_service_check_id(struct consul_request_parser *r, struct span id)
 {
     return !span_is(id, CONSUL_HOST_CHECK) ||
            consul_reject(
@@ -191,7 +193,7 @@ bool consul_validate_service_check_id(struct reading *r, struct span id)
 }
 
 /* Applies the rules of Consul's CheckType.Validate, then rejects unsupported features. */
-bool consul_validate_check(struct reading *r, const struct parsed_check *c)
+bool consul_validate_check(struct consul_request_parser *r, const struct parsed_check *c)
 {
     const char *why = NULL, *type;
     bool alias = c->alias.len || c->alias_node.len;
@@ -306,8 +308,8 @@ static void write_target(struct jsonw *w, const struct catalog_check *c, struct 
     }
 }
 
-void consul_write_check_definition(struct jsonw *w, const struct catalog_check *c, bool whole,
-                                   struct arena *arena)
+void consul_write_check_definition(struct jsonw *w, const struct catalog_check *c,
+                                   bool include_credentials, struct arena *arena)
 {
     jsonw_put_object(w, "Definition");
     if (c && !c->ttl_ms) {
@@ -317,10 +319,11 @@ void consul_write_check_definition(struct jsonw *w, const struct catalog_check *
         if (c->hide_after_ms != NEVER_HIDE_MS)
             write_duration(w, "DeregisterCriticalServiceAfter", c->hide_after_ms, arena);
         if (url.len)
-            write_target(w, c, whole ? url : span_text(redact_url_if_sensitive(url, arena)));
+            write_target(
+                w, c, include_credentials ? url : span_text(redact_url_if_sensitive(url, arena)));
         jsonw_put_text_if_set(w, "Method", c->method);
-        jsonw_put_text_if_set(w, "Body", whole ? c->body : SPAN_NONE);
-        if (whole && c->n_headers)
+        jsonw_put_text_if_set(w, "Body", include_credentials ? c->body : SPAN_NONE);
+        if (include_credentials && c->n_headers)
             write_headers(w, c);
         jsonw_put_text_if_set(w, "TLSServerName", c->server_name);
         if (c->skip_verify)

@@ -26,17 +26,19 @@ struct parsed_check {
 
 /* Reads the fields of a check definition. On error, stores the error response in r and returns
  * false. */
-bool consul_decode_check_fields(struct reading *r, const struct jdoc *v,
+bool consul_decode_check_fields(struct consul_request_parser *r, const struct jdoc *v,
                                 struct parsed_check *c) MUST_CHECK;
 /* Validates a check definition. On error, stores the error response in r and returns false. */
-bool consul_validate_check(struct reading *r, const struct parsed_check *c) MUST_CHECK;
+bool consul_validate_check(struct consul_request_parser *r,
+                           const struct parsed_check *c) MUST_CHECK;
 /* Rejects "serfHealth" as the ID of a service's check, because it is reserved for the node. */
-bool consul_validate_service_check_id(struct reading *r, struct span id) MUST_CHECK;
+bool consul_validate_service_check_id(struct consul_request_parser *r, struct span id) MUST_CHECK;
 /* True if s is empty, "passing", "warning" or "critical". */
 bool consul_is_valid_check_status(struct span s);
 /* Converts a validated check to the catalog's form. */
 struct catalog_check consul_check_to_catalog(const struct parsed_check *g);
 /* Writes the JSON field "Definition" of the check `c`, which is NULL for a built-in check. Headers,
- * the body and parts of the URL may hold credentials, and are left out unless `whole` is set. */
-void consul_write_check_definition(struct jsonw *w, const struct catalog_check *c, bool whole,
-                                   struct arena *arena);
+ * the body and parts of the URL may hold credentials, and are left out unless `include_credentials`
+ * is set. */
+void consul_write_check_definition(struct jsonw *w, const struct catalog_check *c,
+                                   bool include_credentials, struct arena *arena);

@@ -9,7 +9,7 @@ struct jdoc;
 
 /* The state of parsing one request. On error, the functions that take it store an error response in
  * *refusal and return false. */
-struct reading {
+struct consul_request_parser {
     const struct http_request *http;
     struct arena *arena;
     struct consul_call *call;
@@ -28,8 +28,8 @@ struct reading {
     const struct jdoc *field; /* the field that could not be decoded, or NULL */
 };
 
-__attribute__((format(printf, 3, 4))) bool consul_reject(struct reading *r, int status,
-                                                         const char *format, ...);
+__attribute__((format(printf, 3, 4))) bool consul_reject(struct consul_request_parser *r,
+                                                         int status, const char *format, ...);
 /* Accepts the same spellings as Go's strconv.ParseBool. */
 bool consul_parse_bool(struct span s, bool *out) MUST_CHECK;
 /* Parses an unsigned decimal integer. */
@@ -37,29 +37,29 @@ bool consul_parse_uint(struct span s, uint64_t *out) MUST_CHECK;
 
 /* ---- body.c: JSON bodies ---- */
 
-bool consul_parse_service(struct reading *r) MUST_CHECK;
-bool consul_decode_service(struct reading *r, const struct jdoc *doc) MUST_CHECK;
-bool consul_parse_check(struct reading *r) MUST_CHECK;
-bool consul_decode_check_update(struct reading *r) MUST_CHECK;
+bool consul_parse_service(struct consul_request_parser *r) MUST_CHECK;
+bool consul_decode_service(struct consul_request_parser *r, const struct jdoc *doc) MUST_CHECK;
+bool consul_parse_check(struct consul_request_parser *r) MUST_CHECK;
+bool consul_decode_check_update(struct consul_request_parser *r) MUST_CHECK;
 
 /* ---- keys.c, session.c, event.c ---- */
 
-bool consul_parse_kv(struct reading *r) MUST_CHECK;
-bool consul_parse_txn(struct reading *r) MUST_CHECK;
-bool consul_parse_session(struct reading *r) MUST_CHECK;
-bool consul_parse_session_id(struct reading *r) MUST_CHECK;
-bool consul_parse_session_node(struct reading *r) MUST_CHECK;
-bool consul_parse_event(struct reading *r) MUST_CHECK;
+bool consul_parse_kv(struct consul_request_parser *r) MUST_CHECK;
+bool consul_parse_txn(struct consul_request_parser *r) MUST_CHECK;
+bool consul_parse_session(struct consul_request_parser *r) MUST_CHECK;
+bool consul_parse_session_id(struct consul_request_parser *r) MUST_CHECK;
+bool consul_parse_session_node(struct consul_request_parser *r) MUST_CHECK;
+bool consul_parse_event(struct consul_request_parser *r) MUST_CHECK;
 
 /* ---- query.c ---- */
 
-bool consul_parse_query_definition(struct reading *r) MUST_CHECK;
-bool consul_parse_query_execute(struct reading *r) MUST_CHECK;
+bool consul_parse_query_definition(struct consul_request_parser *r) MUST_CHECK;
+bool consul_parse_query_execute(struct consul_request_parser *r) MUST_CHECK;
 
 /* ---- entry.c ---- */
 
-bool consul_parse_entry_register(struct reading *r) MUST_CHECK;
-bool consul_parse_entry_deregister(struct reading *r) MUST_CHECK;
+bool consul_parse_entry_register(struct consul_request_parser *r) MUST_CHECK;
+bool consul_parse_entry_deregister(struct consul_request_parser *r) MUST_CHECK;
 
 /* ---- fields.c ---- */
 

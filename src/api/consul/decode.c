@@ -4,8 +4,8 @@
 
 enum { NS_PER_MS = 1000000 };
 
-bool consul_reject_wrong_type(struct reading *r, const struct jdoc *v, const char *name,
-                              const char *type)
+bool consul_reject_wrong_type(struct consul_request_parser *r, const struct jdoc *v,
+                              const char *name, const char *type)
 {
     static const char *const types[] = {
         [JDOC_NULL] = "null",     [JDOC_BOOL] = "bool",   [JDOC_NUMBER] = "number",
@@ -18,7 +18,8 @@ bool consul_reject_wrong_type(struct reading *r, const struct jdoc *v, const cha
 
 /* ---- values ---- */
 
-bool consul_decode_int(struct reading *r, const struct jdoc *v, const char *name, int64_t *out)
+bool consul_decode_int(struct consul_request_parser *r, const struct jdoc *v, const char *name,
+                       int64_t *out)
 {
     if (v->type != JDOC_NUMBER)
         return consul_reject_wrong_type(r, v, name, "int");
@@ -31,7 +32,8 @@ bool consul_decode_int(struct reading *r, const struct jdoc *v, const char *name
     return true;
 }
 
-static bool read_duration(struct reading *r, const struct jdoc *v, const char *name, int64_t *ms)
+static bool read_duration(struct consul_request_parser *r, const struct jdoc *v, const char *name,
+                          int64_t *ms)
 {
     int64_t ns = 0;
     if (v->type == JDOC_STRING && !v->text.len) {
@@ -47,7 +49,8 @@ static bool read_duration(struct reading *r, const struct jdoc *v, const char *n
     return true;
 }
 
-static bool read_texts(struct reading *r, const struct jdoc *v, const char *name, struct texts *out)
+static bool read_texts(struct consul_request_parser *r, const struct jdoc *v, const char *name,
+                       struct texts *out)
 {
     struct span *list = NULL;
     if (v->type != JDOC_ARRAY)
@@ -63,8 +66,8 @@ static bool read_texts(struct reading *r, const struct jdoc *v, const char *name
     return true;
 }
 
-bool consul_decode_string_map(struct reading *r, const struct jdoc *v, const char *name,
-                              const struct catalog_pair **out, size_t *n)
+bool consul_decode_string_map(struct consul_request_parser *r, const struct jdoc *v,
+                              const char *name, const struct catalog_pair **out, size_t *n)
 {
     if (v->type != JDOC_OBJECT)
         return consul_reject_wrong_type(r, v, name, "map[string]string");
@@ -80,7 +83,7 @@ bool consul_decode_string_map(struct reading *r, const struct jdoc *v, const cha
 }
 
 /* True if the request carries this token, or carries no token at all. */
-static bool is_request_token(const struct reading *r, struct span token)
+static bool is_request_token(const struct consul_request_parser *r, struct span token)
 {
     struct span given, bearer = ARENA_JOIN(r->arena, SPAN("Bearer "), token);
     bool any;
@@ -99,7 +102,8 @@ static bool is_request_token(const struct reading *r, struct span token)
     return !any;
 }
 
-bool consul_validate_acl_token_field(struct reading *r, const struct jdoc *v, void *into)
+bool consul_validate_acl_token_field(struct consul_request_parser *r, const struct jdoc *v,
+                                     void *into)
 {
     (void)into;
     if (r->for_agent || v->type != JDOC_STRING || !v->text.len || is_request_token(r, v->text))
@@ -122,7 +126,8 @@ bool consul_json_is_empty_or_default(const struct jdoc *v)
     return true;
 }
 
-static bool read_field(struct reading *r, const struct member *m, const struct jdoc *v, void *into)
+static bool read_field(struct consul_request_parser *r, const struct member *m,
+                       const struct jdoc *v, void *into)
 {
     void *at = (uint8_t *)into + m->at;
     if (v->type == JDOC_NULL)
@@ -180,7 +185,7 @@ bool consul_field_name_matches(struct span given, const char *name)
     return i == given.len;
 }
 
-bool consul_decode_object(struct reading *r, const struct jdoc *v, const char *name,
+bool consul_decode_object(struct consul_request_parser *r, const struct jdoc *v, const char *name,
                           const struct member *members, void *into)
 {
     if (v->type != JDOC_OBJECT)
@@ -201,7 +206,7 @@ bool consul_decode_object(struct reading *r, const struct jdoc *v, const char *n
     return true;
 }
 
-bool consul_parse_json_body(struct reading *r, const struct jdoc **out)
+bool consul_parse_json_body(struct consul_request_parser *r, const struct jdoc **out)
 {
     struct jdoc_fault fault;
     struct jdoc *doc;

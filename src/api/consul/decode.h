@@ -32,29 +32,31 @@ struct member {
     const char *name; /* as in Consul's documentation */
     enum shape shape;
     size_t at; /* offset in the destination struct */
-    bool (*take)(struct reading *r, const struct jdoc *v, void *into);
+    bool (*take)(struct consul_request_parser *r, const struct jdoc *v, void *into);
 };
 
 /* Decodes the JSON object v into the struct at `into`, using a table of fields that ends with a
  * NULL name. On error, stores the error response in r and returns false. */
-bool consul_decode_object(struct reading *r, const struct jdoc *v, const char *name,
+bool consul_decode_object(struct consul_request_parser *r, const struct jdoc *v, const char *name,
                           const struct member *members, void *into) MUST_CHECK;
 /* Compares a field name, ignoring case and underscores. */
 bool consul_field_name_matches(struct span given, const char *name);
 /* Reads a signed integer. */
-bool consul_decode_int(struct reading *r, const struct jdoc *v, const char *name,
+bool consul_decode_int(struct consul_request_parser *r, const struct jdoc *v, const char *name,
                        int64_t *out) MUST_CHECK;
 /* Reads an object whose values are strings. */
-bool consul_decode_string_map(struct reading *r, const struct jdoc *v, const char *name,
-                              const struct catalog_pair **out, size_t *n) MUST_CHECK;
+bool consul_decode_string_map(struct consul_request_parser *r, const struct jdoc *v,
+                              const char *name, const struct catalog_pair **out,
+                              size_t *n) MUST_CHECK;
 /* Checks the field "Token", which takes effect only in an agent's definition files. Over HTTP only
  * the request's own token is used, so a different token in the body is rejected. */
-bool consul_validate_acl_token_field(struct reading *r, const struct jdoc *v, void *into);
-bool consul_reject_wrong_type(struct reading *r, const struct jdoc *v, const char *name,
-                              const char *type);
+bool consul_validate_acl_token_field(struct consul_request_parser *r, const struct jdoc *v,
+                                     void *into);
+bool consul_reject_wrong_type(struct consul_request_parser *r, const struct jdoc *v,
+                              const char *name, const char *type);
 /* True for null, false, 0, "" and "default", and for arrays and objects that hold only such
  * values. */
 bool consul_json_is_empty_or_default(const struct jdoc *v);
 /* Returns the session ID in lower case, as it is stored. Clients may send either case. */
 struct span consul_lowercase_session_id(struct span id, struct arena *arena);
-bool consul_parse_json_body(struct reading *r, const struct jdoc **out) MUST_CHECK;
+bool consul_parse_json_body(struct consul_request_parser *r, const struct jdoc **out) MUST_CHECK;

@@ -10,7 +10,7 @@
 #include "wire/hcl/hcl.h"
 
 struct source {
-    struct reading r;
+    struct consul_request_parser r;
     struct consul_call call;
     struct http_answer refusal;
     struct span text, token;
@@ -28,7 +28,7 @@ struct extra {
 static void open_source(struct source *s, struct arena *arena)
 {
     *s = (struct source){ .call = { .op = CONSUL_SERVICE_REGISTER } };
-    s->r = (struct reading){
+    s->r = (struct consul_request_parser){
         .arena = arena, .call = &s->call, .refusal = &s->refusal, .for_agent = true
     };
 }
@@ -50,7 +50,7 @@ static struct span text_of(const struct jdoc *object, const char *one, const cha
     return text;
 }
 
-bool consul_is_valid_token_text(struct span text)
+bool consul_token_is_valid_header_value(struct span text)
 {
     for (size_t i = 0; i < text.len; i++)
         if (text.data[i] <= ' ' || text.data[i] >= 127)
@@ -60,7 +60,8 @@ bool consul_is_valid_token_text(struct span text)
 
 /* ---- one definition ---- */
 
-static bool decode_check(struct reading *r, const struct jdoc *v, struct consul_definition *out)
+static bool decode_check(struct consul_request_parser *r, const struct jdoc *v,
+                         struct consul_definition *out)
 {
     struct parsed_check c;
     if (!consul_decode_check_fields(r, v, &c))
@@ -89,10 +90,11 @@ static bool decode_check(struct reading *r, const struct jdoc *v, struct consul_
     return true;
 }
 
-static bool decode(struct reading *r, const struct jdoc *v, struct consul_definition *out)
+static bool decode(struct consul_request_parser *r, const struct jdoc *v,
+                   struct consul_definition *out)
 {
     out->token = text_of(v, "Token", NULL);
-    if (!consul_is_valid_token_text(out->token))
+    if (!consul_token_is_valid_header_value(out->token))
         return consul_reject(r, 400, "Invalid Token: it must be printable ASCII without spaces");
     if (out->kind == CONSUL_IS_CHECK)
         return decode_check(r, v, out);

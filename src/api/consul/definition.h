@@ -61,7 +61,7 @@ void consul_build_maintenance_definition(struct span service_id, struct span rea
 void consul_write_definitions(const struct consul_definition *const *list, size_t n,
                               struct buf *out);
 /* True if the text can be sent in a header as it is. */
-bool consul_is_valid_token_text(struct span text);
+bool consul_token_is_valid_header_value(struct span text);
 
 /* `confman agent` registers each check at a member as a TTL check with this TTL, labeled with the
  * check's real type. */

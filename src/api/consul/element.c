@@ -168,9 +168,9 @@ void consul_write_node(struct consul_response_writer *t, const struct catalog_ag
 
 /* ---- filtering elements ---- */
 
-struct mark consul_begin_list_item(const struct consul_response_writer *t)
+struct list_item_start consul_begin_list_item(const struct consul_response_writer *t)
 {
-    return (struct mark){ t->w.out->len, t->w.comma };
+    return (struct list_item_start){ t->w.out->len, t->w.comma };
 }
 
 static bool passes_filter(struct consul_response_writer *t, struct span element, bool named)
@@ -194,17 +194,17 @@ static bool passes_filter(struct consul_response_writer *t, struct span element,
     return out;
 }
 
-/* Applies the request's ?filter= to the JSON written since `mark`. That JSON is one array element
- * or, if `named` is set, one object field. If it does not match, removes it from the output and
- * returns false. */
-bool consul_end_list_item_and_apply_filter(struct consul_response_writer *t, struct mark mark,
-                                           bool named)
+/* Applies the request's ?filter= to the JSON written since `start`. That JSON is one array element
+ * or, if `is_object_field` is set, one object field. If it does not match, removes it from the
+ * output and returns false. */
+bool consul_end_list_item(struct consul_response_writer *t, struct list_item_start start,
+                          bool is_object_field)
 {
     if (!t->call->filter ||
-        passes_filter(t, span_from(buf_all(t->w.out), mark.at + mark.comma), named))
+        passes_filter(t, span_from(buf_all(t->w.out), start.at + start.comma), is_object_field))
         return true;
-    t->w.out->len = mark.at;
-    t->w.comma = mark.comma;
+    t->w.out->len = start.at;
+    t->w.comma = start.comma;
     return false;
 }
 
@@ -219,8 +219,9 @@ static void describe(const struct catalog_instance *i, struct consul_parsed_inst
                                             .modified = catalog_instance_mod_revision(i) };
 }
 
-void consul_load_instance(struct consul_response_writer *t, const struct catalog_instance *i,
-                          struct consul_parsed_instance *out)
+void consul_parse_instance_record(struct consul_response_writer *t,
+                                  const struct catalog_instance *i,
+                                  struct consul_parsed_instance *out)
 {
     grant_steps(t, stored_bytes(i));
     describe(i, out);
@@ -282,8 +283,8 @@ void consul_write_weights(struct consul_response_writer *t, const char *name,
 
 /* Writes the empty Proxy and Connect fields that Consul returns for an instance outside its service
  * mesh. */
-void consul_write_empty_mesh_fields(struct consul_response_writer *t, const char *proxy,
-                                    const char *connect)
+void consul_write_empty_proxy_and_connect(struct consul_response_writer *t, const char *proxy,
+                                          const char *connect)
 {
     jsonw_put_raw(&t->w, proxy, SPAN("{\"MeshGateway\":{},\"Expose\":{}}"));
     consul_write_empty_object(t, connect);
@@ -307,7 +308,7 @@ void consul_write_instance_fields(struct consul_response_writer *t,
     if (registered) {
         jsonw_put_text(&t->w, "Datacenter", t->view->datacenter);
     } else {
-        consul_write_empty_mesh_fields(t, "Proxy", "Connect");
+        consul_write_empty_proxy_and_connect(t, "Proxy", "Connect");
         consul_write_raft_indexes(t, s->created, s->modified);
     }
 }
@@ -354,12 +355,12 @@ void consul_write_check(struct consul_response_writer *t, const struct consul_pa
 {
     if (t->state.len && !span_equal(t->state, status_text(c->status)))
         return;
-    struct mark mark = consul_begin_list_item(t);
+    struct list_item_start mark = consul_begin_list_item(t);
     if (t->named)
         jsonw_key(&t->w, c->id);
     write_check_object(t, s, c);
     if (t->filters)
-        (void)consul_end_list_item_and_apply_filter(t, mark, t->named);
+        (void)consul_end_list_item(t, mark, t->named);
 }
 
 void consul_write_maintenance_check(struct consul_response_writer *t,

@@ -27,7 +27,7 @@ struct consul_response_writer {
     struct span state; /* write only checks with this status; empty for all */
 };
 
-struct mark {
+struct list_item_start {
     size_t at;
     bool comma;
 };
@@ -61,21 +61,22 @@ void consul_write_node_fields(struct consul_response_writer *t, const struct cat
                               const char *meta);
 void consul_write_node(struct consul_response_writer *t, const struct catalog_agent *a);
 /* Marks the start of one array element or object field in the output, so that
- * consul_end_list_item_and_apply_filter can remove it again. */
-struct mark consul_begin_list_item(const struct consul_response_writer *t);
-/* Ends the array element or, if named is set, the object field that began at mark. If it fails the
- * request's filter, removes it from the output and returns false. */
-bool consul_end_list_item_and_apply_filter(struct consul_response_writer *t, struct mark mark,
-                                           bool named);
+ * consul_end_list_item can remove it again. */
+struct list_item_start consul_begin_list_item(const struct consul_response_writer *t);
+/* Ends the array element or, if is_object_field is set, the object field that began at `start`. If
+ * it fails the request's filter, removes it from the output and returns false. */
+bool consul_end_list_item(struct consul_response_writer *t, struct list_item_start start,
+                          bool is_object_field);
 /* Parses an instance's record into *out. The record is valid until the next call. */
-void consul_load_instance(struct consul_response_writer *t, const struct catalog_instance *i,
-                          struct consul_parsed_instance *out);
+void consul_parse_instance_record(struct consul_response_writer *t,
+                                  const struct catalog_instance *i,
+                                  struct consul_parsed_instance *out);
 void consul_write_meta(struct consul_response_writer *t, const char *name,
                        const struct catalog_record *r);
 void consul_write_tagged_addresses(struct consul_response_writer *t, const char *name,
                                    const struct catalog_record *r);
-void consul_write_empty_mesh_fields(struct consul_response_writer *t, const char *proxy,
-                                    const char *connect);
+void consul_write_empty_proxy_and_connect(struct consul_response_writer *t, const char *proxy,
+                                          const char *connect);
 void consul_write_weights(struct consul_response_writer *t, const char *name,
                           const struct catalog_record *r);
 void consul_write_instance_fields(struct consul_response_writer *t,

@@ -17,13 +17,13 @@ struct external_check {
 
 /* ---- the node ---- */
 
-static bool read_node_meta(struct reading *r, const struct jdoc *v, void *into)
+static bool read_node_meta(struct consul_request_parser *r, const struct jdoc *v, void *into)
 {
     struct catalog_record *facts = &((struct given_entry *)into)->facts;
     return consul_decode_string_map(r, v, "NodeMeta", &facts->meta, &facts->n_meta);
 }
 
-static bool read_tagged_addresses(struct reading *r, const struct jdoc *v, void *into)
+static bool read_tagged_addresses(struct consul_request_parser *r, const struct jdoc *v, void *into)
 {
     struct catalog_record *facts = &((struct given_entry *)into)->facts;
     const struct catalog_pair *pairs;
@@ -65,7 +65,7 @@ static const struct member check_members[] = {
 };
 
 /* Verifies that the node named in a check is the node being registered, ignoring case. */
-static bool check_same_node(struct reading *r, struct span given)
+static bool check_same_node(struct consul_request_parser *r, struct span given)
 {
     struct span node = r->call->entry->node;
     bool same = given.len == node.len;
@@ -77,7 +77,7 @@ static bool check_same_node(struct reading *r, struct span given)
 }
 
 /* Parses one check. If its Definition has a target, the cluster's members probe it. */
-static bool read_external_check(struct reading *r, const struct jdoc *v,
+static bool read_external_check(struct consul_request_parser *r, const struct jdoc *v,
                                 struct consul_external_check *out)
 {
     struct external_check c = { .definition = NULL };
@@ -119,7 +119,8 @@ static bool read_external_check(struct reading *r, const struct jdoc *v,
     return true;
 }
 
-static bool read_checks(struct reading *r, const struct given_entry *g, struct consul_entry *out)
+static bool read_checks(struct consul_request_parser *r, const struct given_entry *g,
+                        struct consul_entry *out)
 {
     size_t many = g->checks ? g->checks->n : 0, n = many + (g->check != NULL);
     if (n > CATALOG_CHECKS_MAX)
@@ -135,7 +136,7 @@ static bool read_checks(struct reading *r, const struct given_entry *g, struct c
 
 /* ---- bodies ---- */
 
-static bool read_datacenter(struct reading *r, const struct jdoc *v, void *into)
+static bool read_datacenter(struct consul_request_parser *r, const struct jdoc *v, void *into)
 {
     (void)into;
     if (v->type != JDOC_STRING)
@@ -176,7 +177,7 @@ bool consul_is_node_name(struct span name)
     return name.len > 0 && name.len <= CATALOG_NAME_MAX;
 }
 
-static bool check_node_name(struct reading *r, struct span node)
+static bool check_node_name(struct consul_request_parser *r, struct span node)
 {
     if (!node.len)
         return consul_reject(r, 500, "Must provide node");
@@ -185,7 +186,8 @@ static bool check_node_name(struct reading *r, struct span node)
                          CATALOG_NAME_MAX);
 }
 
-static bool read_entry(struct reading *r, struct given_entry *g, struct consul_entry **out)
+static bool read_entry(struct consul_request_parser *r, struct given_entry *g,
+                       struct consul_entry **out)
 {
     const struct jdoc *doc = NULL;
     if (!consul_parse_json_body(r, &doc) ||
@@ -198,7 +200,8 @@ static bool read_entry(struct reading *r, struct given_entry *g, struct consul_e
     return true;
 }
 
-static bool read_registration(struct reading *r, struct given_entry *g, struct consul_entry *out)
+static bool read_registration(struct consul_request_parser *r, struct given_entry *g,
+                              struct consul_entry *out)
 {
     if (!g->address.len && !g->skips_node)
         return consul_reject(r, 500, "Must provide address if SkipNodeUpdate is not set");
@@ -219,7 +222,7 @@ static bool read_registration(struct reading *r, struct given_entry *g, struct c
     return (!out->has_service || consul_decode_service(r, g->service)) && read_checks(r, g, out);
 }
 
-bool consul_parse_entry_register(struct reading *r)
+bool consul_parse_entry_register(struct consul_request_parser *r)
 {
     struct given_entry g = { .skips_node = false };
     struct consul_entry *out;
@@ -236,7 +239,7 @@ static bool describes_part(const struct given_entry *g)
            (g->check && !consul_json_is_empty_or_default(g->check)) || (g->checks && g->checks->n);
 }
 
-bool consul_parse_entry_deregister(struct reading *r)
+bool consul_parse_entry_deregister(struct consul_request_parser *r)
 {
     struct given_entry g = { .skips_node = false };
     struct consul_entry *out;

@@ -5,7 +5,7 @@
 
 enum { UUID_DIGITS = 32 };
 
-bool consul_parse_event(struct reading *r)
+bool consul_parse_event(struct consul_request_parser *r)
 {
     if (!r->call->name.len)
         return consul_reject(r, 400, "Missing name");

@@ -88,10 +88,10 @@ static void answer_services(struct consul_response_writer *t)
         if (!is_requested(t, &h->items[i]))
             continue;
         struct consul_parsed_instance s = describe(t, &h->items[i]);
-        struct mark mark = consul_begin_list_item(t);
+        struct list_item_start mark = consul_begin_list_item(t);
         jsonw_key(&t->w, s.id);
         consul_write_service(t, &s, true);
-        (void)consul_end_list_item_and_apply_filter(t, mark, true);
+        (void)consul_end_list_item(t, mark, true);
     }
     jsonw_object_end(&t->w);
 }

@@ -5,20 +5,20 @@
 
 /* ---- requests for one key ---- */
 
-static bool too_large(struct reading *r, size_t bytes)
+static bool too_large(struct consul_request_parser *r, size_t bytes)
 {
     return consul_reject(r, 413, "Request body(%zu bytes) too large, max size: %d bytes.", bytes,
                          CONSUL_VALUE_MAX);
 }
 
-static bool read_number(struct reading *r, struct span text, uint64_t *out)
+static bool read_number(struct consul_request_parser *r, struct span text, uint64_t *out)
 {
     return consul_parse_uint(text, out) ||
            consul_reject(r, 500, "strconv.ParseUint: parsing \"%.*s\": invalid syntax",
                          SPAN_ARG(text));
 }
 
-static bool read_put(struct reading *r, struct consul_kv_op *op)
+static bool read_put(struct consul_request_parser *r, struct consul_kv_op *op)
 {
     op->value = r->http->body;
     if (op->value.len > CONSUL_VALUE_MAX)
@@ -43,7 +43,7 @@ static bool read_put(struct reading *r, struct consul_kv_op *op)
     return true;
 }
 
-static bool read_delete(struct reading *r, struct consul_kv_op *op)
+static bool read_delete(struct consul_request_parser *r, struct consul_kv_op *op)
 {
     if (r->call->recurse && r->has_cas)
         return consul_reject(r, 400, "Conflicting flags: %.*s", SPAN_ARG(r->http->query));
@@ -53,7 +53,7 @@ static bool read_delete(struct reading *r, struct consul_kv_op *op)
     return !r->has_cas || read_number(r, r->cas, &op->index);
 }
 
-bool consul_parse_kv(struct reading *r)
+bool consul_parse_kv(struct consul_request_parser *r)
 {
     struct consul_call *c = r->call;
     bool get = span_is(r->http->method, "GET"), put = span_is(r->http->method, "PUT");
@@ -88,7 +88,7 @@ static const struct member kv_members[] = {
     { NULL, SHAPE_EMPTY, 0, NULL },
 };
 
-static bool read_kv_op(struct reading *r, const struct jdoc *v, void *into)
+static bool read_kv_op(struct consul_request_parser *r, const struct jdoc *v, void *into)
 {
     ((struct given_op *)into)->kv = v;
     return consul_decode_object(r, v, "KV", kv_members, into);
@@ -100,7 +100,7 @@ static const struct member op_members[] = {
     { "Session", SHAPE_EMPTY, 0, NULL },   { NULL, SHAPE_EMPTY, 0, NULL },
 };
 
-static bool decode_value(struct reading *r, struct span text, struct span *out)
+static bool decode_value(struct consul_request_parser *r, struct span text, struct span *out)
 {
     struct buf b;
     buf_open(&b, r->arena->alloc);
@@ -111,7 +111,8 @@ static bool decode_value(struct reading *r, struct span text, struct span *out)
     return out->len <= CONSUL_VALUE_MAX || too_large(r, out->len);
 }
 
-static bool read_op(struct reading *r, const struct jdoc *v, size_t place, struct consul_kv_op *out)
+static bool read_op(struct consul_request_parser *r, const struct jdoc *v, size_t place,
+                    struct consul_kv_op *out)
 {
     struct given_op g = { .kv = NULL };
     if (!consul_decode_object(r, v, "operation", op_members, &g))
@@ -135,7 +136,7 @@ static bool read_op(struct reading *r, const struct jdoc *v, size_t place, struc
     return decode_value(r, g.value, &out->value);
 }
 
-bool consul_parse_txn(struct reading *r)
+bool consul_parse_txn(struct consul_request_parser *r)
 {
     const struct jdoc *doc = NULL;
     if (!consul_parse_json_body(r, &doc))

@@ -14,18 +14,19 @@ struct given_query {
 /* Defines a function that decodes the nested JSON object `name`. Its fields are stored in the same
  * struct as those of the enclosing object. */
 #define NESTED(name)                                                                               \
-    static bool read_##name##_object(struct reading *r, const struct jdoc *v, void *into)          \
+    static bool read_##name##_object(struct consul_request_parser *r, const struct jdoc *v,        \
+                                     void *into)                                                   \
     {                                                                                              \
         return consul_decode_object(r, v, #name, name##_members, into);                            \
     }
 
-static bool read_node_meta(struct reading *r, const struct jdoc *v, void *into)
+static bool read_node_meta(struct consul_request_parser *r, const struct jdoc *v, void *into)
 {
     struct prepared_pairs *out = &((struct given_query *)into)->is.node_meta;
     return consul_decode_string_map(r, v, "NodeMeta", &out->items, &out->n);
 }
 
-static bool read_service_meta(struct reading *r, const struct jdoc *v, void *into)
+static bool read_service_meta(struct consul_request_parser *r, const struct jdoc *v, void *into)
 {
     struct prepared_pairs *out = &((struct given_query *)into)->is.service_meta;
     return consul_decode_string_map(r, v, "ServiceMeta", &out->items, &out->n);
@@ -193,7 +194,7 @@ static const char *find_fault(const struct given_query *g)
     return NULL;
 }
 
-static bool read_definition(struct reading *r)
+static bool read_definition(struct consul_request_parser *r)
 {
     struct given_query g = { .type = SPAN_NONE };
     struct consul_call *c = r->call;
@@ -228,14 +229,14 @@ static bool read_definition(struct reading *r)
                "and ${name.suffix}");
 }
 
-bool consul_parse_query_definition(struct reading *r)
+bool consul_parse_query_definition(struct consul_request_parser *r)
 {
     if (r->call->op == CONSUL_QUERY && !prepared_query_text_is_uuid(r->call->name))
         return consul_reject(r, 400, "Invalid prepared query ID: it must be a UUID");
     return !http_method_in_list("POST PUT", r->http->method) || read_definition(r);
 }
 
-bool consul_parse_query_execute(struct reading *r)
+bool consul_parse_query_execute(struct consul_request_parser *r)
 {
     bool connect = false;
     if (r->connect.len && (!consul_parse_bool(r->connect, &connect) || connect))

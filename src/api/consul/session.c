@@ -13,7 +13,7 @@ struct given_session {
 
 /* Reads LockDelay. A string is a duration. A number below 1000 means seconds, and any larger number
  * nanoseconds. */
-static bool read_lock_delay(struct reading *r, const struct jdoc *v, void *into)
+static bool read_lock_delay(struct consul_request_parser *r, const struct jdoc *v, void *into)
 {
     int64_t ns = 0;
     if (v->type == JDOC_STRING && v->text.len && !consul_parse_duration(v->text, &ns))
@@ -50,7 +50,8 @@ static const struct member service_check_members[] = {
 };
 
 /* Reads a list of the form [{"ID": "check"}]. */
-static bool read_service_checks(struct reading *r, const struct jdoc *v, struct consul_session *s)
+static bool read_service_checks(struct consul_request_parser *r, const struct jdoc *v,
+                                struct consul_session *s)
 {
     struct span *list = v && v->n ? ARENA_ARRAY(r->arena, struct span, v->n) : NULL;
     for (uint32_t i = 0; v && i < v->n; i++) {
@@ -66,7 +67,7 @@ static bool read_service_checks(struct reading *r, const struct jdoc *v, struct 
     return true;
 }
 
-static bool check_ttl(struct reading *r, struct span ttl)
+static bool check_ttl(struct consul_request_parser *r, struct span ttl)
 {
     int64_t ns;
     if (!ttl.len)
@@ -106,7 +107,7 @@ static struct texts with_host_check(struct texts checks, struct arena *arena)
     return (struct texts){ list, checks.n + 1, true };
 }
 
-bool consul_parse_session(struct reading *r)
+bool consul_parse_session(struct consul_request_parser *r)
 {
     const struct jdoc *doc = NULL;
     struct given_session g = { .delay_ms = CONSUL_LOCK_DELAY_MS };
@@ -148,7 +149,7 @@ struct span consul_lowercase_session_id(struct span id, struct arena *arena)
     return span_of(lower, id.len);
 }
 
-bool consul_parse_session_id(struct reading *r)
+bool consul_parse_session_id(struct consul_request_parser *r)
 {
     r->call->name = consul_lowercase_session_id(r->call->name, r->arena);
     if (!r->call->name.len)
@@ -157,7 +158,7 @@ bool consul_parse_session_id(struct reading *r)
            consul_reject(r, 500, "failed session lookup: index error: UUID must be 36 characters");
 }
 
-bool consul_parse_session_node(struct reading *r)
+bool consul_parse_session_node(struct consul_request_parser *r)
 {
     return r->call->name.len > 0 || consul_reject(r, 400, "Missing node name");
 }

@@ -123,11 +123,11 @@ enum eureka_status eureka_reported_status(const struct catalog_instance *i, stru
  * it, as after an eviction. */
 bool eureka_get_effective_status(const struct catalog_instance *i, struct arena *arena,
                                  enum eureka_status *out);
-/* Compares the stored registration `r` with `dirty_ms`, the time at which the client last changed
- * its data (Eureka's lastDirtyTimestamp). Returns false if the client's data is newer. Sets *check
- * to the ID of the heartbeat check, allocated in the arena, or to an empty span. */
-bool eureka_stored_registration_is_up_to_date(const struct catalog_record *r, int64_t dirty_ms,
-                                              struct arena *arena, struct span *check);
+/* Compares the stored registration `r` with `last_dirty_ms`, the time at which the client last
+ * changed its data (Eureka's lastDirtyTimestamp). Returns false if the client's data is newer. Sets
+ * *check_id to the ID of the heartbeat check, allocated in the arena, or to an empty span. */
+bool eureka_registration_is_up_to_date(const struct catalog_record *r, int64_t last_dirty_ms,
+                                       struct arena *arena, struct span *check_id);
 /* Sets *out to the instance's record with the request's metadata merged in. Returns an error
  * message, or NULL. */
 const char *eureka_merge_metadata(const struct catalog_instance *i, const struct eureka_call *c,

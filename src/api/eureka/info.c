@@ -403,15 +403,15 @@ enum eureka_status eureka_reported_status(const struct catalog_instance *i, stru
     return s;
 }
 
-bool eureka_stored_registration_is_up_to_date(const struct catalog_record *r, int64_t dirty_ms,
-                                              struct arena *arena, struct span *check)
+bool eureka_registration_is_up_to_date(const struct catalog_record *r, int64_t last_dirty_ms,
+                                       struct arena *arena, struct span *check_id)
 {
-    *check = SPAN_NONE;
-    for (size_t k = 0; k < r->n_checks && !check->len; k++)
+    *check_id = SPAN_NONE;
+    for (size_t k = 0; k < r->n_checks && !check_id->len; k++)
         if (r->checks[k].ttl_ms)
-            *check = arena_copy(arena, r->checks[k].id);
+            *check_id = arena_copy(arena, r->checks[k].id);
     return !registered_via_eureka(r) ||
-           dirty_ms <= number_of(find_pair(r->more, r->n_more, "lastDirtyTimestamp"), 0);
+           last_dirty_ms <= number_of(find_pair(r->more, r->n_more, "lastDirtyTimestamp"), 0);
 }
 
 const char *eureka_merge_metadata(const struct catalog_instance *i, const struct eureka_call *c,

@@ -17,7 +17,7 @@ bool rest_list_caller_may_read_key(const struct rest_call *call, struct span key
 }
 
 bool rest_list_caller_may_read_name(const struct rest_call *call, const struct kv *kv,
-                                    const struct rollout_view *view, enum keys_name kind,
+                                    const struct rollout_view *view, enum keys_prefix_id kind,
                                     struct span name, struct alloc *alloc)
 {
     bool exists = false, allowed = false;

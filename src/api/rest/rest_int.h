@@ -72,7 +72,7 @@ bool rest_list_caller_may_read_key(const struct rest_call *call, struct span key
 /* The same for the config or flag (`kind`) that a name stands for in the environments of
  * call->chain. An inherited value is not listed if an unreadable one overrides it. */
 bool rest_list_caller_may_read_name(const struct rest_call *call, const struct kv *kv,
-                                    const struct rollout_view *view, enum keys_name kind,
+                                    const struct rollout_view *view, enum keys_prefix_id kind,
                                     struct span name, struct alloc *alloc);
 /* Writes "filtered": true if the list is filtered. */
 void rest_mark_list_if_acl_filtered(struct jsonw *w, const struct rest_call *call);

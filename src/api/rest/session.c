@@ -62,7 +62,7 @@ static struct region_vector merged(const struct region_vector *a, const struct r
     return out;
 }
 
-bool session_add_token(struct session *s, const struct session_token *t, struct arena *arena)
+bool session_add_token(struct session_tokens *s, const struct session_token *t, struct arena *arena)
 {
     size_t at = 0;
     while (at < s->n && s->items[at].group != t->group)
@@ -101,7 +101,7 @@ static bool token_read(struct span text, struct arena *arena, struct session_tok
            !f.rest.len && crc == crc32c(0, bytes.data, bytes.len - sizeof(crc));
 }
 
-enum err session_parse_tokens(struct span text, struct arena *arena, struct session *s)
+enum err session_parse_tokens(struct span text, struct arena *arena, struct session_tokens *s)
 {
     if (text.len > SESSION_BYTES_MAX)
         return ERR_SESSION_TOKEN;
@@ -117,7 +117,7 @@ enum err session_parse_tokens(struct span text, struct arena *arena, struct sess
     return ERR_OK;
 }
 
-struct span session_encode_tokens(const struct session *s, struct arena *arena)
+struct span session_encode_tokens(const struct session_tokens *s, struct arena *arena)
 {
     struct buf bytes, text;
     buf_open(&bytes, arena->alloc);

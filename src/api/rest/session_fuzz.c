@@ -8,7 +8,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 static void round_trip(struct span text, struct arena *arena)
 {
-    struct session first = { 0 }, second = { 0 };
+    struct session_tokens first = { 0 }, second = { 0 };
     if (session_parse_tokens(text, arena, &first) != ERR_OK)
         return;
     text = session_encode_tokens(&first, arena);

@@ -79,7 +79,7 @@ static enum xds_type type_of(struct span url)
     return type;
 }
 
-bool xds_type_responses_list_all_resources(enum xds_type type)
+bool xds_type_requires_full_state(enum xds_type type)
 {
     return type == XDS_CLUSTER || type == XDS_LISTENER;
 }

@@ -62,7 +62,7 @@ bool xds_decode_response(struct span message, struct arena *arena, struct xds_re
 struct span xds_encode_response(const struct xds_response *r, struct arena *a);
 struct span xds_resource_name(struct span any);
 /* True if a response of this type lists all resources, so that omitting a resource deletes it. */
-bool xds_type_responses_list_all_resources(enum xds_type type);
+bool xds_type_requires_full_state(enum xds_type type);
 
 /* Encodes the SDS secret "identity" from a certificate chain and its private key, both in PEM. */
 struct span xds_build_identity_secret(struct span chain, struct span key, struct arena *a);

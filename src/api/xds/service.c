@@ -51,7 +51,7 @@ uint64_t xds_status_change_counter(const struct xds *x)
     return x->facts;
 }
 
-bool xds_invalidate_service(struct xds *x, struct mesh_name name, bool config)
+bool xds_invalidate_service(struct xds *x, struct mesh_name name, bool config_changed)
 {
     struct span text = mesh_format_name("", name, &x->scratch);
     struct xds_service *v = (void *)tree_find(&x->services, &text);
@@ -59,7 +59,7 @@ bool xds_invalidate_service(struct xds *x, struct mesh_name name, bool config)
     if (!v)
         return false;
     v->stale = true;
-    v->config_stale |= config;
+    v->config_stale |= config_changed;
     x->touches++;
     return true;
 }
@@ -234,7 +234,7 @@ static void read_instances(struct xds *x, struct xds_service *v, const struct xd
     arena_close(&old);
 }
 
-void xds_service_refresh(struct xds *x, struct xds_service *v, const struct xds_view *world)
+void xds_service_refresh(struct xds *x, struct xds_service *v, const struct xds_view *view)
 {
     uint16_t live = v->live;
     bool meshed = v->meshed;
@@ -242,9 +242,9 @@ void xds_service_refresh(struct xds *x, struct xds_service *v, const struct xds_
         return;
     if (v->config_stale) {
         arena_reset(&v->config_memory);
-        xds_load_traffic_config(world->kv, v->name, &v->config_memory, &v->traffic, &v->source);
+        xds_load_traffic_config(view->kv, v->name, &v->config_memory, &v->traffic, &v->source);
     }
-    read_instances(x, v, world);
+    read_instances(x, v, view);
     v->version++;
     v->shape += v->config_stale || live != v->live || meshed != v->meshed;
     v->stale = v->config_stale = false;

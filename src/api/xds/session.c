@@ -99,7 +99,7 @@ static void set_subscriptions(struct xds_session *s, const struct xds_request *r
             wildcard = true;
         else
             xds_find_or_add_resource(s, r->type, r->names.items[i])->listed = true;
-    wildcard &= xds_type_responses_list_all_resources(r->type);
+    wildcard &= xds_type_requires_full_state(r->type);
     w->dirty |= wildcard != w->wildcard;
     w->wildcard = wildcard;
     XDS_EACH (e, path, w) {
@@ -116,7 +116,7 @@ static void update_subscriptions(struct xds_session *s, enum xds_type type,
     for (size_t i = 0; i < names->n; i++) {
         w->dirty = true;
         if (span_is(names->items[i], "*"))
-            w->wildcard = wanted && xds_type_responses_list_all_resources(type);
+            w->wildcard = wanted && xds_type_requires_full_state(type);
         else
             subscribe(w, xds_find_or_add_resource(s, type, names->items[i]), wanted);
     }
@@ -128,7 +128,7 @@ static void apply_delta_request(struct xds_session *s, const struct xds_request 
 {
     struct xds_watch *w = &s->watches[r->type];
     if (!w->asked && !r->names.n)
-        w->wildcard = xds_type_responses_list_all_resources(r->type);
+        w->wildcard = xds_type_requires_full_state(r->type);
     update_subscriptions(s, r->type, &r->dropped, false);
     update_subscriptions(s, r->type, &r->names, true);
     for (size_t i = 0; i < r->initial.n && !w->asked; i++) {
@@ -159,7 +159,7 @@ static void on_ack_or_nack(struct xds_session *s, const struct xds_request *r)
         span_of(r->reason.data, r->reason.len < XDS_REASON_MAX ? r->reason.len : XDS_REASON_MAX);
     struct xds_session_resource *e;
     struct tree_path path;
-    bool named = false, all = !s->delta && xds_type_responses_list_all_resources(r->type);
+    bool named = false, all = !s->delta && xds_type_requires_full_state(r->type);
     w->in_flight = false;
     if (r->rejects) {
         buf_reset(&w->reason);

@@ -26,22 +26,22 @@ static const struct kv_version *last_valid(const struct kv *kv, struct span key,
     return v;
 }
 
-void xds_load_traffic_config(const struct kv *kv, struct mesh_name of, struct arena *arena,
+void xds_load_traffic_config(const struct kv *kv, struct mesh_name service, struct arena *arena,
                              struct mesh_traffic *out, struct xds_source *source)
 {
     struct mesh_reader r = { .arena = arena };
-    struct span key = mesh_format_name(MESH_TRAFFIC, of, arena);
+    struct span key = mesh_format_name(MESH_TRAFFIC, service, arena);
     bool exists;
     const struct kv_version *v = last_valid(kv, key, arena->alloc, &exists);
     *source = (struct xds_source){ 0 };
-    if (v && mesh_parse_traffic_config(&r, arena_copy(arena, kv_value(v)), of, out))
+    if (v && mesh_parse_traffic_config(&r, arena_copy(arena, kv_value(v)), service, out))
         *source = (struct xds_source){ key, kv_cumulative_version(v), kv_value(v) };
     else
-        mesh_default_traffic_config(of, arena, out);
+        mesh_default_traffic_config(service, arena, out);
 }
 
-void xds_load_authorization_rules(const struct kv *kv, struct mesh_name of, struct arena *arena,
-                                  struct mesh_caller_rules *out,
+void xds_load_authorization_rules(const struct kv *kv, struct mesh_name service,
+                                  struct arena *arena, struct mesh_caller_rules *out,
                                   struct xds_source sources[MESH_LISTS])
 {
     memset(out, 0, sizeof(*out));
@@ -49,10 +49,10 @@ void xds_load_authorization_rules(const struct kv *kv, struct mesh_name of, stru
     for (int level = 0; level < MESH_LEVELS; level++) {
         struct mesh_reader r = { .arena = arena };
         struct mesh_caller_rules one;
-        struct span key = mesh_build_caller_rules_key(of, level, arena);
+        struct span key = mesh_build_allowed_callers_key(service, level, arena);
         bool exists;
         const struct kv_version *v = last_valid(kv, key, arena->alloc, &exists);
-        if (!v || !mesh_parse_caller_rules(&r, kv_value(v), of.ns, false, &one))
+        if (!v || !mesh_parse_allowed_callers(&r, kv_value(v), service.ns, false, &one))
             one = (struct mesh_caller_rules){ .lists[MESH_ALLOW].given = exists };
         for (int k = 0; k < MESH_LISTS; k++)
             if (one.lists[k].given && !out->lists[k].given) {

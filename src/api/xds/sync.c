@@ -36,13 +36,14 @@ static struct xds_service_reference *use_of(struct xds_builder *m, struct mesh_n
     return u;
 }
 
-struct xds_service *xds_lookup_service(struct xds_builder *m, struct mesh_name name, bool calls)
+struct xds_service *xds_lookup_service(struct xds_builder *m, struct mesh_name name,
+                                       bool is_upstream)
 {
     struct xds_service_reference *u = use_of(m, name);
     if (u) {
         u->types |= (uint8_t)(1U << m->type);
-        m->session->xds->facts += calls && !u->calls;
-        u->calls |= calls;
+        m->session->xds->facts += is_upstream && !u->calls;
+        u->calls |= is_upstream;
     }
     if (u && !m->use) {
         m->use = u;
@@ -160,7 +161,7 @@ static struct span build_resource(struct xds_builder *m, struct xds_session_reso
 static void add_entry(struct xds_builder *m, struct xds_session_resource *e, struct response *r)
 {
     struct arena *a = m->arena;
-    bool delta = m->session->delta, all = !delta && xds_type_responses_list_all_resources(m->type);
+    bool delta = m->session->delta, all = !delta && xds_type_requires_full_state(m->type);
     struct span bytes = build_resource(m, e), name = e->named.name;
     bool news = e->owed || e->hash != m->hash;
     r->bytes += bytes.len;
@@ -236,7 +237,7 @@ static void respond(struct xds_builder *m, enum xds_type type, bool keep)
     m->type = type;
     for (size_t i = 0; i < s->uses.n; i++)
         s->uses.items[i]->types &= (uint8_t)~bit;
-    if (xds_type_responses_list_all_resources(type))
+    if (xds_type_requires_full_state(type))
         expand_wildcard(m, keep);
     XDS_EACH (e, path, w) {
         if (type != XDS_ENDPOINTS || !(skip_endpoints(w, e, &r) || is_resolving(m, e)))

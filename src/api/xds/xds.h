@@ -32,12 +32,12 @@ struct xds_source {
 };
 /* Loads the service's effective traffic config. If the stored config bypassed validation and is
  * invalid, its last valid version is used, or else the defaults. */
-void xds_load_traffic_config(const struct kv *kv, struct mesh_name of, struct arena *arena,
+void xds_load_traffic_config(const struct kv *kv, struct mesh_name service, struct arena *arena,
                              struct mesh_traffic *out, struct xds_source *source);
 /* Loads the service's effective caller rules. If the stored config is invalid, its last valid
  * version is used; without one, all callers are denied. */
-void xds_load_authorization_rules(const struct kv *kv, struct mesh_name of, struct arena *arena,
-                                  struct mesh_caller_rules *out,
+void xds_load_authorization_rules(const struct kv *kv, struct mesh_name service,
+                                  struct arena *arena, struct mesh_caller_rules *out,
                                   struct xds_source sources[MESH_LISTS]);
 
 /* ---- the server ---- */
@@ -60,9 +60,9 @@ struct xds_view {
 
 struct xds *xds_open(struct alloc *alloc);
 void xds_close(struct xds *x); /* close all sessions first */
-/* Marks a service's instances as changed, and also its mesh configs if `config` is set. Returns
- * false if no client uses the service. */
-bool xds_invalidate_service(struct xds *x, struct mesh_name name, bool config);
+/* Marks a service's instances as changed, and also its mesh configs if `config_changed` is set.
+ * Returns false if no client uses the service. */
+bool xds_invalidate_service(struct xds *x, struct mesh_name name, bool config_changed);
 void xds_invalidate_all(struct xds *x);
 void xds_invalidate_resolved_host_names(struct xds *x);
 /* Makes all sessions re-evaluate their clients' permissions. */

@@ -71,7 +71,7 @@ struct xds {
 
 struct xds_service *xds_acquire_service(struct xds *x, struct span name);
 void xds_release_service(struct xds *x, struct xds_service *v);
-void xds_service_refresh(struct xds *x, struct xds_service *v, const struct xds_view *world);
+void xds_service_refresh(struct xds *x, struct xds_service *v, const struct xds_view *view);
 
 /* ---- session.c, sync.c ---- */
 
@@ -148,7 +148,8 @@ struct xds_builder {
 
 /* Looks up a service and records that the session uses it. A service that the client is not allowed
  * to read appears to have no instances and no config. */
-struct xds_service *xds_lookup_service(struct xds_builder *m, struct mesh_name name, bool calls);
+struct xds_service *xds_lookup_service(struct xds_builder *m, struct mesh_name name,
+                                       bool is_upstream);
 
 /* A parsed cluster name: "NS/SERVICE", then an optional "#SUBSET", then "@tls" if a gRPC client
  * must use mutual TLS. */
@@ -159,7 +160,7 @@ struct xds_target {
 };
 bool xds_parse_cluster_name(struct span text, struct xds_target *out);
 struct span xds_format_cluster_name(struct xds_builder *m, const struct xds_service *v,
-                                    const struct mesh_weighted_target *share);
+                                    const struct mesh_weighted_target *target);
 
 /* Lists the names of the clusters that a wildcard subscription covers. */
 void xds_list_cluster_names(struct xds_builder *m, struct xds_list *out);

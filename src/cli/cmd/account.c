@@ -205,7 +205,7 @@ static int run_account(const struct options *o, struct arena *arena)
     if (v->body == KEY)
         write_key(o, &body);
     int status = v->body == ACCOUNT ? write_account(o, name, &body) : EXIT_DONE;
-    cli_drop_unsaved_session_token(o);
+    cli_clear_implicit_session_token(o);
     struct client *c = status == EXIT_DONE ? client_open(o) : NULL;
     if (status == EXIT_DONE)
         status = c ? client_http(c, v->method, path, buf_all(&body), &answer) : EXIT_UNREACHABLE;

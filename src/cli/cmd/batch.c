@@ -82,7 +82,8 @@ static int run_batch(const struct options *o, struct arena *arena)
     bool resume = strcmp(verb, "resume") == 0;
     if (!resume && strcmp(verb, "show") != 0)
         return cli_usage(o);
-    json_t *a = batch_request(o, resume ? "POST" : "GET", id, resume ? ":resume" : "", &status);
+    json_t *a =
+        cli_send_batch_request(o, resume ? "POST" : "GET", id, resume ? ":resume" : "", &status);
     if (status == EXIT_DONE && a && resume)
         status = cli_poll_batch_until_finished(o, &a);
     if (status == EXIT_DONE && a && (resume || o->json))

@@ -27,7 +27,7 @@ static void explain_empty_diff(const struct options *o, const char *name)
 
 /* Runs `confman diff KEY` and `confman flag diff NAME`. In the latter, args[0] is "diff", so the
  * name is in args[1]. */
-int run_diff(const struct options *o, struct arena *arena)
+int cli_run_diff_command(const struct options *o, struct arena *arena)
 {
     int first = o->of == &flag_command;
     bool all = option_flag(o, "prefix") || (o->of == &flag_command && o->n_args == first);
@@ -69,7 +69,7 @@ const struct cli_option opt_inherited = { "inherited", OPTION_FLAG,
                                           .text = "include inherited configs" };
 
 static const struct cli_verb diff_verbs[] = {
-    { "[KEY]", VERB_READS, run_diff,
+    { "[KEY]", VERB_READS, cli_run_diff_command,
       .options = { &opt_prefix, &opt_diff_from, &opt_diff_to, &opt_environment, &opt_to_environment,
                    &opt_inherited } },
     { 0 },

@@ -529,7 +529,7 @@ static int set_state(const struct options *o, struct arena *arena, json_t *f, co
         json_t *changes = json_array(), *change = change_of("flag", o->args[1], definition);
         json_object_set_new(change, "if_version", json_integer(own_version(f)));
         json_array_append_new(changes, change);
-        cli_drop_unsaved_session_token(o);
+        cli_clear_implicit_session_token(o);
         status = send_changes(o, arena, changes, false, &answer);
         json_decref(changes);
     }
@@ -617,7 +617,7 @@ static const struct cli_verb flag_verbs[] = {
       .options = { &opt_environment, &opt_own, &opt_change_log, &opt_now }, .ignores = "format" },
     { "history NAME", VERB_READS, run_history, .text = "list the versions, newest first",
       .options = { &opt_environment, &opt_history_revision } },
-    { "diff [NAME]", VERB_READS, run_diff,
+    { "diff [NAME]", VERB_READS, cli_run_diff_command,
       .text = "compare revisions or environments; without NAME, compare all flags",
       .options = { &opt_name_prefix, &opt_diff_from, &opt_diff_to, &opt_environment,
                    &opt_to_environment, &opt_inherited } },

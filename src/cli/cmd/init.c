@@ -462,7 +462,7 @@ static int import_seal(struct init *x, struct span config)
 /* Creates the data directory for the first member of a new region. Root gets a random password that
  * is never shown, so that nobody can write keys that would prevent this cluster from being added as
  * a region. Once it is added, the other regions' root user replaces this one. */
-int setup_create_data_for_new_region(const struct setup *s, struct span seal_config)
+int setup_init_data_dir_for_new_region(const struct setup *s, struct span seal_config)
 {
     struct init x = { .setup = *s,
                       .arena = s->arena,
@@ -557,7 +557,7 @@ static int run_init(const struct options *o, struct arena *arena)
         status = setup_validate_peer_certs(&x.setup, SPAN_NONE);
     if (status == EXIT_DONE)
         status = setup_commit_settings_file(&x.setup);
-    setup_end(&x.setup, status, false);
+    setup_finish_or_roll_back(&x.setup, status, false);
     if (status == EXIT_DONE) {
         bool lasts = file && strcmp(file, "-") != 0 && strncmp(file, "/dev/", 5) != 0;
         setup_store_cli_context(&x.setup, NULL, NULL,

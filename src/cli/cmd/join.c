@@ -220,7 +220,7 @@ static int check_own_seal(const struct join *j)
     struct span seal = jsonr_get_text(j->answer, "seal");
     if (!seal.len || seal.len > PROCESS_INPUT_MAX)
         return EXIT_DONE;
-    int status = setup_check_settings(&j->setup, seal);
+    int status = setup_validate_settings(&j->setup, seal);
     if (status == EXIT_DONE)
         return status;
     return cli_error(status, "join: correct the settings, and run join again with the same "
@@ -249,7 +249,7 @@ static int store_answer(struct join *j)
         setup_set_setting(s, "join", list_members(j, "peer"));
     } else if (status == EXIT_DONE) {
         setup_set_setting(s, "await-region", "true");
-        status = setup_create_data_for_new_region(s, jsonr_get_text(j->answer, "seal_config"));
+        status = setup_init_data_dir_for_new_region(s, jsonr_get_text(j->answer, "seal_config"));
     }
     return status == EXIT_DONE ? setup_commit_settings_file(s) : status;
 }
@@ -315,7 +315,7 @@ static int run_join(const struct options *o, struct arena *arena)
         status = check_own_seal(&j);
     if (status == EXIT_DONE)
         status = store_answer(&j);
-    setup_end(&j.setup, status, j.may_be_recorded);
+    setup_finish_or_roll_back(&j.setup, status, j.may_be_recorded);
     if (status == EXIT_DONE) {
         const char *cluster = json_string_value(json_object_get(j.answer, "cluster"));
         const char *members = list_members(&j, "client");

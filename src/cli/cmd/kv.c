@@ -260,7 +260,7 @@ static int run_del(const struct options *o, struct arena *arena)
     struct buf b;
     struct jsonw w;
     int status =
-        option_flag(o, "force") ? EXIT_DONE : cli_refuse_delete_of_secret_keys(o, &m, arena);
+        option_flag(o, "force") ? EXIT_DONE : cli_reject_delete_if_range_has_secrets(o, &m, arena);
     if (status == EXIT_DONE && dry_run_is_active()) {
         describe_range_deletion(o);
         status = dry_run_add_key_count_to_report(o, &m, arena);

@@ -79,7 +79,7 @@ static int run_login(const struct options *o, struct arena *arena)
                 EXIT_USAGE,
                 "login: this server has no single sign-on (OIDC) issuer; give --user NAME");
         if (status == EXIT_DONE && dry_run_is_active())
-            status = dry_run_report("the login at the issuer");
+            status = dry_run_print("the login at the issuer");
         if (status == EXIT_DONE)
             status = login_with_oidc_issuer(o, oidc, arena, &token);
     }

@@ -61,7 +61,7 @@ static int run_alarm(const struct options *o, struct arena *arena)
     int status = ask_alarm(o, arena, &(struct pb_alarm_request){ .action = 0 }, &r);
     if (status == EXIT_DONE && dry_run_is_active()) {
         dry_run_add_detail("alarms that are raised now: %zu", r.n_alarms);
-        status = r.n_alarms ? EXIT_DONE : dry_run_report(NULL);
+        status = r.n_alarms ? EXIT_DONE : dry_run_print(NULL);
     }
     for (size_t i = 0; status == EXIT_DONE && disarm && i < r.n_alarms; i++) {
         struct pb_alarm_request m = { .action = PB_ALARM_REQUEST_DEACTIVATE,

@@ -839,7 +839,7 @@ static int run_mirror(const struct options *o, struct arena *arena)
     name_all(m);
     int status = connection_resolve_source_cluster(&m->source_options, arena);
     if (status == EXIT_DONE && option_flag(o, "overwrite") && !m->spares_own)
-        status = cli_refuse_overwrite_of_secret_keys(o, m->target_prefix, m->target_end, arena);
+        status = cli_reject_write_if_range_has_secrets(o, m->target_prefix, m->target_end, arena);
     if (status == EXIT_DONE)
         warn_of_losses(m);
     if (!option_flag(o, "until-caught-up")) { /* an interrupted cut-over must not exit with 0 */

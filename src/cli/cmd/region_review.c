@@ -107,15 +107,15 @@ static int fetch_conflicts(const struct options *o, const char *scope,
     return status;
 }
 
-int cli_print_conflicts_lost_with_region(const struct options *o, const json_t *exposure)
+int cli_print_conflicts_at_risk(const struct options *o, const json_t *data_loss_report)
 {
     const char *name = o->args[1];
-    if (!json_object_get(exposure, "conflicts")) {
+    if (!json_object_get(data_loss_report, "conflicts")) {
         printf("conflicts that only %s has are not counted: that region did not report them\n",
                name);
         return 0;
     }
-    if (!jsonr_get_integer(exposure, "conflicts"))
+    if (!jsonr_get_integer(data_loss_report, "conflicts"))
         return 0;
     json_t *found = json_array();
     bool incomplete = false;
@@ -293,7 +293,7 @@ static int review(const struct options *o, bool restore)
             o->args[1]);
     if (!status && dry_run_is_active()) {
         dry_run_add_detail("writes that await review: %zu", all);
-        status = dry_run_report("permissions, and the present values of the keys");
+        status = dry_run_print("permissions, and the present values of the keys");
     }
     for (size_t i = 0; !status && i < all; i++) {
         const json_t *c = json_array_get(found, i);

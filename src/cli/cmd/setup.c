@@ -479,14 +479,14 @@ static const char *describe_logged_problem(const char *log, struct arena *arena)
     return text;
 }
 
-int setup_check_settings(const struct setup *s, struct span seal)
+int setup_validate_settings(const struct setup *s, struct span seal_config)
 {
     const char *const argv[] = { "confman", "__check-settings", "--config-file",
                                  setup_file_path(s, SETTINGS_FILE ".new"), NULL };
     struct buf output;
     struct process_filter f = { .path = PROCESS_SELF,
                                 .argv = argv,
-                                .input = seal,
+                                .input = seal_config,
                                 .output = &output,
                                 .output_max = 4096,
                                 .timeout_ms = CHECK_TIMEOUT_MS };
@@ -647,7 +647,7 @@ static int claim_directory(struct setup *s)
      * lock. */
     int status = check_unused(s);
     if (status != EXIT_DONE)
-        setup_end(s, EXIT_DONE, false);
+        setup_finish_or_roll_back(s, EXIT_DONE, false);
     return status;
 }
 
@@ -677,7 +677,7 @@ static int prepare_directory(struct setup *s)
     int status = write_settings(s);
     if (status == EXIT_DONE && file_make_dir(setup_file_path(s, "tls")) != ERR_OK)
         return cli_error(EXIT_REFUSED, "%s", file_why());
-    return status == EXIT_DONE && option_given(s->o, "set") ? setup_check_settings(s, SPAN_NONE)
+    return status == EXIT_DONE && option_given(s->o, "set") ? setup_validate_settings(s, SPAN_NONE)
                                                             : status;
 }
 
@@ -711,7 +711,7 @@ int setup_begin(struct setup *s, const struct options *o, struct arena *arena)
     uint64_t size = 0;
     status = prepare_directory(s);
     if (status != EXIT_DONE)
-        setup_end(s, status, file_size(s->marker, &size) == ERR_OK && size);
+        setup_finish_or_roll_back(s, status, file_size(s->marker, &size) == ERR_OK && size);
     return status;
 }
 
@@ -728,7 +728,7 @@ int setup_commit_settings_file(struct setup *s)
     return status;
 }
 
-void setup_end(struct setup *s, int status, bool resumable)
+void setup_finish_or_roll_back(struct setup *s, int status, bool resumable)
 {
     bool clean = status == EXIT_DONE || (remove_own_files(s) && !resumable);
     if (clean)

@@ -38,15 +38,16 @@ extern const struct cli_option opt_advertise, opt_member_dir, opt_member_name, o
     &opt_advertise, &opt_member_dir, &opt_member_name, &opt_bind, &opt_port, &opt_peer_port,       \
         &opt_metrics_port, &opt_set, &opt_setup_json
 
-/* Validates the options, and claims the directory. After success, call setup_end. */
+/* Validates the options, and claims the directory. After success, call
+ * setup_finish_or_roll_back. */
 int setup_begin(struct setup *s, const struct options *o, struct arena *arena);
 void setup_set_setting(struct setup *s, const char *name, const char *value);
 const char *setup_file_path(const struct setup *s, const char *file);
 /* Writes a file in the member's directory, with mode 0600. */
 int setup_write_file(const struct setup *s, const char *file, struct span text);
-/* Checks the settings with the server's own validation. `seal` describes how the cluster's
+/* Checks the settings with the server's own validation. `seal_config` describes how the cluster's
  * encryption key is sealed, or is empty. */
-int setup_check_settings(const struct setup *s, struct span seal);
+int setup_validate_settings(const struct setup *s, struct span seal_config);
 /* Rejects peer certificates that this member or the cluster would not trust. Call it after the
  * certificate files that confman manages are written. `cluster_cas` are the CAs that another member
  * trusts, or empty. */
@@ -55,7 +56,7 @@ int setup_validate_peer_certs(const struct setup *s, struct span cluster_cas);
 int setup_commit_settings_file(struct setup *s);
 /* Unlocks the member's directory. Unless status is EXIT_DONE, removes the files that were written.
  * The marker file "unfinished" is kept if `resumable` is set. */
-void setup_end(struct setup *s, int status, bool resumable);
+void setup_finish_or_roll_back(struct setup *s, int status, bool resumable);
 /* Stores a context for the user root. A failure only prints a warning. */
 void setup_store_cli_context(struct setup *s, const char *members, const char *cluster,
                              const char *password_file);
@@ -73,7 +74,7 @@ extern const struct cli_option opt_root_password_file;
 /* Creates the data directory for the first member of a new region, with authentication enabled and
  * no CA. `seal_config` is the output of `confman seal export`, or empty if the seal uses a key
  * file. */
-int setup_create_data_for_new_region(const struct setup *s, struct span seal_config);
+int setup_init_data_dir_for_new_region(const struct setup *s, struct span seal_config);
 
 /* ---- ca.c: request bodies that init also sends ---- */
 

@@ -134,7 +134,7 @@ static int make_op(struct text_txn *t, const char *verb, const struct options *o
         int status =
             option_flag(o, "force")
                 ? EXIT_DONE
-                : cli_refuse_delete_of_secret_keys(t->o, op.request_delete_range, t->arena);
+                : cli_reject_delete_if_range_has_secrets(t->o, op.request_delete_range, t->arena);
         if (status != EXIT_DONE)
             return status;
     }

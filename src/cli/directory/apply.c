@@ -28,7 +28,7 @@ static struct span value_of(const struct object *x)
     return x ? x->value : SPAN_NONE;
 }
 
-static const char *label_of(struct run *r, const struct planned_change *c)
+static const char *label_of(struct directory_command *r, const struct planned_change *c)
 {
     return directory_object_label(c->kind, c->name, &r->scratch);
 }
@@ -39,7 +39,7 @@ enum outcome_of_write { WRITE_DONE, WRITE_REFUSED, WRITE_UNKNOWN };
 
 /* Classifies the result of a write request as done, refused or unknown. It is unknown after a
  * timeout or a leader change, because the write may still be committed. */
-static enum outcome_of_write outcome_of(const struct run *r, int status)
+static enum outcome_of_write outcome_of(const struct directory_command *r, int status)
 {
     if (status == EXIT_DONE)
         return WRITE_DONE;
@@ -50,7 +50,8 @@ static enum outcome_of_write outcome_of(const struct run *r, int status)
 
 /* Writes an object that is not part of a transaction. Unversioned kinds have no conditional write,
  * so such an object is read and compared just before it is written. */
-static enum outcome_of_write write_object(struct run *r, struct planned_change *c, bool undo)
+static enum outcome_of_write write_object(struct directory_command *r, struct planned_change *c,
+                                          bool undo)
 {
     struct span from = value_of(undo ? c->after : c->before),
                 to = value_of(undo ? c->before : c->after);
@@ -90,7 +91,7 @@ static enum outcome_of_write write_object(struct run *r, struct planned_change *
     return outcome;
 }
 
-static void note_written(struct step step, const struct jdoc *item, struct arena *arena)
+static void note_written(struct plan_step step, const struct jdoc *item, struct arena *arena)
 {
     struct span name = jdoc_get_text(item, "key"), environment = jdoc_get_text(item, "environment");
     if (environment.len)
@@ -106,7 +107,8 @@ static void note_written(struct step step, const struct jdoc *item, struct arena
 
 /* Prints the names of the objects whose version check failed. The server reports only their
  * indexes. */
-static void report_conflicts(struct run *r, struct step step, const struct jdoc *answer)
+static void report_conflicts(struct directory_command *r, struct plan_step step,
+                             const struct jdoc *answer)
 {
     const struct jdoc *errors = jdoc_get_typed(answer, "errors", JDOC_ARRAY);
     for (uint32_t k = 0; errors && k < errors->n; k++)
@@ -119,7 +121,7 @@ static void report_conflicts(struct run *r, struct step step, const struct jdoc 
 
 /* True if the undo has already printed this kind of error. Each kind is printed once, and the final
  * summary names the objects. */
-static bool repeats_refusal(struct run *r)
+static bool repeats_refusal(struct directory_command *r)
 {
     for (size_t i = 0; i < r->undo_refusals.n; i++)
         if (span_equal(r->undo_refusals.items[i], r->error_code))
@@ -128,7 +130,8 @@ static bool repeats_refusal(struct run *r)
     return false;
 }
 
-static enum outcome_of_write write_transaction(struct run *r, struct step step, bool undo)
+static enum outcome_of_write write_transaction(struct directory_command *r, struct plan_step step,
+                                               bool undo)
 {
     const struct jdoc *answer;
     /* An undo sends confirm=true without asking the user, because it deletes only what this apply
@@ -159,7 +162,8 @@ static enum outcome_of_write write_transaction(struct run *r, struct step step, 
     return outcome;
 }
 
-static enum outcome_of_write write_step(struct run *r, struct step step, bool undo)
+static enum outcome_of_write write_step(struct directory_command *r, struct plan_step step,
+                                        bool undo)
 {
     return step.changes[0]->kind->txn_kind ? write_transaction(r, step, undo)
                                            : write_object(r, step.changes[0], undo);
@@ -168,7 +172,8 @@ static enum outcome_of_write write_step(struct run *r, struct step step, bool un
 /* ---- undoing ---- */
 
 /* Reads an object with its version, and tries again while the cluster does not answer. */
-static bool read_again(struct run *r, const struct planned_change *c, struct object *now)
+static bool read_again(struct directory_command *r, const struct planned_change *c,
+                       struct object *now)
 {
     for (int i = 0; i < ATTEMPTS_MAX; i++) {
         if (directory_fetch_object(r, c->kind, c->name, now) == EXIT_DONE &&
@@ -182,7 +187,7 @@ static bool read_again(struct run *r, const struct planned_change *c, struct obj
 /* Finds out whether a step was applied after its request ended without a definite result, as in a
  * timeout, by reading the step's objects. Returns true only if the step was certainly applied.
  * After false, the request could still take effect later. */
-static bool recover_step(struct run *r, struct step step)
+static bool recover_step(struct directory_command *r, struct plan_step step)
 {
     bool applied = true;
     for (size_t i = 0; i < step.n; i++) {
@@ -207,7 +212,7 @@ static bool recover_step(struct run *r, struct step step)
 
 /* Reads a step's objects to learn the outcome of an undo request that got no definite response.
  * Returns false if they cannot be read. */
-static bool recover_undo(struct run *r, struct step step)
+static bool recover_undo(struct directory_command *r, struct plan_step step)
 {
     for (size_t i = 0; i < step.n; i++) {
         struct planned_change *c = step.changes[i];
@@ -219,7 +224,7 @@ static bool recover_undo(struct run *r, struct step step)
     return true;
 }
 
-static size_t count_written(struct step step)
+static size_t count_written(struct plan_step step)
 {
     size_t n = 0;
     for (size_t i = 0; i < step.n; i++)
@@ -229,7 +234,7 @@ static size_t count_written(struct step step)
 
 /* Undoes one step, with retries. Returns false if the server does not answer, so that the caller
  * can give up on the remaining steps. */
-static bool undo_step(struct run *r, struct step step)
+static bool undo_step(struct directory_command *r, struct plan_step step)
 {
     enum outcome_of_write outcome = WRITE_UNKNOWN;
     for (int i = 0; outcome == WRITE_UNKNOWN && i < ATTEMPTS_MAX; i++) {
@@ -243,16 +248,16 @@ static bool undo_step(struct run *r, struct step step)
      * the refused change in a few requests. It also helps if the undo was refused as too large.
      * That is possible although the step itself fitted, because the server reads more keys to
      * delete a config than to create it. */
-    size_t cut = directory_find_plan_step_split_index(step), half = cut ? cut : step.n / 2;
-    return undo_step(r, (struct step){ step.changes + half, step.n - half }) &&
-           undo_step(r, (struct step){ step.changes, half });
+    size_t cut = directory_find_step_split_point(step), half = cut ? cut : step.n / 2;
+    return undo_step(r, (struct plan_step){ step.changes + half, step.n - half }) &&
+           undo_step(r, (struct plan_step){ step.changes, half });
 }
 
 /* Undoes the applied steps in reverse order, in two passes. The first pass restores the objects
  * that /v1/txn does not support, such as schemas, guards and quotas. The second undoes the
  * transactions. They come last because their old values may be valid only under the old schemas,
  * guards and quotas. */
-static bool undo_steps(struct run *r)
+static bool undo_steps(struct directory_command *r)
 {
     bool answers = true;
     for (int transactions = 0; transactions < 2; transactions++)
@@ -265,9 +270,9 @@ static bool undo_steps(struct run *r)
 /* Undoes the apply, and retries refused changes for as long as that makes progress. The steps were
  * ordered for the new schemas; under the old ones, a value may be valid only after others are
  * restored. */
-static void undo_all(struct run *r)
+static void undo_all(struct directory_command *r)
 {
-    const struct step all = { r->changes.items, r->changes.n };
+    const struct plan_step all = { r->changes.items, r->changes.n };
     size_t left = count_written(all);
     bool hushed = cli_mute_errors(false);
     while (undo_steps(r) && count_written(all) < left) {
@@ -277,9 +282,9 @@ static void undo_all(struct run *r)
     cli_mute_errors(hushed);
 }
 
-static int undo(struct run *r, size_t failed, enum outcome_of_write outcome)
+static int undo(struct directory_command *r, size_t failed, enum outcome_of_write outcome)
 {
-    const struct step all = { r->changes.items, r->changes.n };
+    const struct plan_step all = { r->changes.items, r->changes.n };
     bool certain = outcome != WRITE_UNKNOWN || recover_step(r, r->steps.items[failed]);
     size_t written = count_written(all);
     cli_error(EXIT_REFUSED, "%s step %zu of %zu%s",
@@ -307,7 +312,8 @@ static int undo(struct run *r, size_t failed, enum outcome_of_write outcome)
                    : cli_error(EXIT_REFUSED, "nothing was changed");
 }
 
-static size_t report_differences(struct run *r, const struct directory_objects *stored)
+static size_t report_differences(struct directory_command *r,
+                                 const struct directory_objects *stored)
 {
     size_t n = 0;
     for (size_t i = 0; i < r->desired.n + stored->n; i++) {
@@ -327,7 +333,7 @@ static size_t report_differences(struct run *r, const struct directory_objects *
 /* Compares the cluster with the directory again after the apply. The apply's version checks covered
  * only the objects that it wrote. An object that needed no write may have changed meanwhile, for
  * example because a concurrent apply was undone. */
-static int compare_again(struct run *r)
+static int compare_again(struct directory_command *r)
 {
     /* Keep the old list, because r->changes points into it. */
     const struct directory_objects first = r->current;
@@ -349,7 +355,7 @@ static int compare_again(struct run *r)
              : EXIT_DONE;
 }
 
-static int write_all(struct run *r)
+static int write_all(struct directory_command *r)
 {
     catch_signals();
     /* A plan with only one step was shown to the user as atomic, so that step must never be split
@@ -377,10 +383,9 @@ static const char *proposal_kind(const struct options *o)
     return option_flag(o, "draft") ? "draft" : option_flag(o, "rollout") ? "rollout" : NULL;
 }
 
-static int check_proposal(struct run *r)
+static int check_proposal(struct directory_command *r)
 {
-    const char *obstacle =
-        directory_explain_why_draft_is_impossible(r, option_flag(&r->options, "rollout"));
+    const char *obstacle = directory_validate_plan_as_draft(r, option_flag(&r->options, "rollout"));
     return obstacle
                ? cli_error(EXIT_REFUSED, "%s; split the change into separate applies", obstacle)
                : EXIT_DONE;
@@ -390,7 +395,7 @@ static int check_proposal(struct run *r)
  * directory. That happens when the user reverts the Git commit that started the rollout. The plan
  * then has no write for this object, so the server would report no conflict, and the rollout would
  * continue unnoticed. */
-static int check_rollouts(struct run *r)
+static int check_rollouts(struct directory_command *r)
 {
     for (size_t i = 0; i < r->rolling.n; i++)
         if (r->rolling.items[i].unplanned)
@@ -399,12 +404,12 @@ static int check_rollouts(struct run *r)
     return EXIT_DONE;
 }
 
-static int propose(struct run *r, const char *proposal, int64_t *id)
+static int propose(struct directory_command *r, const char *proposal, int64_t *id)
 {
     const struct jdoc *answer;
     const char *path =
         arena_format(&r->scratch, "/v1/%ss%s", proposal, r->options.dry_run ? "?dry_run=true" : "");
-    struct step step = r->steps.items[0];
+    struct plan_step step = r->steps.items[0];
     struct span body = option_flag(&r->options, "draft") ? directory_build_draft_body(r, step)
                                                          : directory_build_txn_body(r, step, false);
     int status =
@@ -420,7 +425,7 @@ static int propose(struct run *r, const char *proposal, int64_t *id)
 
 /* ---- the command ---- */
 
-static const char *find_plan_mismatch(struct run *r, const struct jdoc *saved)
+static const char *find_plan_mismatch(struct directory_command *r, const struct jdoc *saved)
 {
     const struct jdoc *changes = jdoc_get_typed(saved, "changes", JDOC_ARRAY);
     if (!changes || !jdoc_get_bool(saved, "valid"))
@@ -444,7 +449,7 @@ static const char *find_plan_mismatch(struct run *r, const struct jdoc *saved)
 /* Returns an error message if the changes now affect an environment that the saved plan does not
  * list, such as a new child environment. A plan saved by a read-only user lists no environments at
  * all, and always passes. */
-static const char *find_new_reach(struct run *r, const struct jdoc *saved)
+static const char *find_new_reach(struct directory_command *r, const struct jdoc *saved)
 {
     const struct jdoc *listed = jdoc_get_typed(saved, "reaches", JDOC_ARRAY);
     for (size_t i = 0; listed && listed->n && i < r->reaches.n; i++) {
@@ -460,7 +465,7 @@ static const char *find_new_reach(struct run *r, const struct jdoc *saved)
     return NULL;
 }
 
-static int read_saved_plan(struct run *r, const char *file)
+static int read_saved_plan(struct directory_command *r, const char *file)
 {
     struct buf text;
     buf_open(&text, &cli_heap);
@@ -469,15 +474,16 @@ static int read_saved_plan(struct run *r, const char *file)
     return status;
 }
 
-static int check_saved_plan(struct run *r,
-                            const char *(*find_mismatch)(struct run *, const struct jdoc *))
+static int check_saved_plan(struct directory_command *r,
+                            const char *(*find_mismatch)(struct directory_command *,
+                                                         const struct jdoc *))
 {
     const char *file = option_text(&r->options, "plan");
     const char *why = file ? find_mismatch(r, r->saved_plan) : NULL;
     return why ? cli_error(EXIT_REFUSED, "%s %s; run confman plan again", file, why) : EXIT_DONE;
 }
 
-static void print_result(struct run *r, const char *proposal, int64_t id)
+static void print_result(struct directory_command *r, const char *proposal, int64_t id)
 {
     bool applied = !r->options.dry_run && !proposal;
     struct buf b;
@@ -501,7 +507,7 @@ static void print_result(struct run *r, const char *proposal, int64_t id)
     }
 }
 
-static int apply(struct run *r)
+static int apply(struct directory_command *r)
 {
     const struct options *o = &r->options;
     const char *proposal = proposal_kind(o);
@@ -534,14 +540,14 @@ static int apply(struct run *r)
     return status;
 }
 
-static void advise(struct run *r)
+static void advise(struct directory_command *r)
 {
     bool rollout = span_is(r->error_code, "guard_rollout");
     if (span_is(r->error_code, "rollout_reaches_nobody"))
         cli_error(EXIT_REFUSED, "apply it without --rollout; if a guard requires one, add --now");
     if (!rollout && !span_is(r->error_code, "guard_approvals"))
         return;
-    const char *obstacle = directory_advise_if_draft_impossible(r, rollout);
+    const char *obstacle = directory_explain_draft_error_with_hint(r, rollout);
     if (obstacle)
         cli_error(EXIT_REFUSED, "this needs a %s, but %s", rollout ? "rollout" : "draft", obstacle);
     else if (!rollout && option_flag(&r->options, "rollout"))
@@ -552,7 +558,7 @@ static void advise(struct run *r)
 
 int directory_apply(const struct options *o, struct arena *arena)
 {
-    struct run r;
+    struct directory_command r;
     directory_init_command_state(&r, o, arena);
     int status = apply(&r);
     if (status == EXIT_REFUSED)

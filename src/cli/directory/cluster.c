@@ -15,14 +15,14 @@ enum {
 
 /* ---- requests ---- */
 
-static bool connect_once(struct run *r)
+static bool connect_once(struct directory_command *r)
 {
     if (!r->client)
         r->client = client_open(&r->options);
     return r->client != NULL;
 }
 
-void directory_disconnect(struct run *r)
+void directory_disconnect(struct directory_command *r)
 {
     if (r->client)
         client_close(r->client);
@@ -34,8 +34,8 @@ void directory_sleep_before_retry(void)
     nanosleep(&(struct timespec){ .tv_nsec = PAUSE_MS * 1000000L }, NULL);
 }
 
-int directory_send_request(struct run *r, const char *method, const char *path, struct span body,
-                           const struct jdoc **out)
+int directory_send_request(struct directory_command *r, const char *method, const char *path,
+                           struct span body, const struct jdoc **out)
 {
     struct span answer = SPAN_NONE;
     int status = EXIT_UNREACHABLE;
@@ -63,7 +63,7 @@ int directory_send_request(struct run *r, const char *method, const char *path, 
     return status;
 }
 
-int directory_print_server_error(struct run *r, int status)
+int directory_print_server_error(struct directory_command *r, int status)
 {
     if (status == EXIT_REFUSED && r->client && r->http_status >= 300)
         (void)client_report_refusal(r->client);
@@ -72,13 +72,13 @@ int directory_print_server_error(struct run *r, int status)
 }
 
 /* Sends a linearizable GET request, and closes the path. */
-static int get(struct run *r, struct buf *path, const struct jdoc **out)
+static int get(struct directory_command *r, struct buf *path, const struct jdoc **out)
 {
     path_query(path, "consistency", r->options.consistency ? NULL : "linearizable");
     return directory_send_request(r, "GET", arena_take_text(&r->scratch, path), SPAN_NONE, out);
 }
 
-static int get_path(struct run *r, const char *text, const struct jdoc **out)
+static int get_path(struct directory_command *r, const char *text, const struct jdoc **out)
 {
     struct buf path;
     buf_open(&path, &cli_heap);
@@ -97,12 +97,12 @@ static int complete_list(const struct jdoc *answer, const char *field, const str
     return EXIT_DONE;
 }
 
-static bool selects(struct selection s, struct span name)
+static bool selects(struct object_selector s, struct span name)
 {
     return s.is_prefix ? span_starts(name, s.name) : span_equal(name, s.name);
 }
 
-static void add(struct run *r, struct directory_objects *out, struct object x)
+static void add(struct directory_command *r, struct directory_objects *out, struct object x)
 {
     x.name = arena_copy(r->arena, x.name);
     x.value = arena_copy(r->arena, x.value);
@@ -114,8 +114,8 @@ static void add(struct run *r, struct directory_objects *out, struct object x)
  * etcd's API refuses a range that the caller cannot read completely. Unlike the REST lists, it also
  * finds the flags of an environment that has no configs. */
 
-static void add_stored(struct run *r, const struct kind *kind, const struct pb_key_value *kv,
-                       struct directory_objects *out)
+static void add_stored(struct directory_command *r, const struct object_kind *kind,
+                       const struct pb_key_value *kv, struct directory_objects *out)
 {
     const struct jdoc text = { .type = JDOC_STRING, .text = kv->value };
     const struct jdoc *value =
@@ -128,7 +128,8 @@ static void add_stored(struct run *r, const struct kind *kind, const struct pb_k
 }
 
 /* Sends a gRPC request. Closes the `request` buffer and resets the scratch arena. */
-static int call_grpc(struct run *r, const char *method, struct buf *request, struct span *response)
+static int call_grpc(struct directory_command *r, const char *method, struct buf *request,
+                     struct span *response)
 {
     int status = EXIT_UNREACHABLE;
     r->http_status = 0;
@@ -144,7 +145,7 @@ static int call_grpc(struct run *r, const char *method, struct buf *request, str
     return status;
 }
 
-static int call_range(struct run *r, const struct pb_range_request *m,
+static int call_range(struct directory_command *r, const struct pb_range_request *m,
                       struct pb_range_response *out)
 {
     struct span response = SPAN_NONE;
@@ -160,7 +161,8 @@ static int call_range(struct run *r, const struct pb_range_request *m,
     return status;
 }
 
-int directory_fetch_stored_objects(struct run *r, struct selection s, struct directory_objects *out)
+int directory_fetch_stored_objects(struct directory_command *r, struct object_selector s,
+                                   struct directory_objects *out)
 {
     struct span root = span_text(s.kind->stored);
     struct pb_range_request m = { .key = ARENA_JOIN(r->arena, root, s.name),
@@ -182,7 +184,8 @@ int directory_fetch_stored_objects(struct run *r, struct selection s, struct dir
     }
 }
 
-int directory_delete_raw_key(struct run *r, const struct kind *kind, struct span name)
+int directory_delete_raw_key(struct directory_command *r, const struct object_kind *kind,
+                             struct span name)
 {
     const struct pb_delete_range_request m = {
         .key = ARENA_JOIN(&r->scratch, span_text(kind->stored), name),
@@ -199,7 +202,7 @@ int directory_delete_raw_key(struct run *r, const struct kind *kind, struct span
 
 /* ---- configs ---- */
 
-static int add_config(struct run *r, struct span environment, const struct jdoc *item,
+static int add_config(struct directory_command *r, struct span environment, const struct jdoc *item,
                       struct directory_objects *out)
 {
     const struct jdoc *value = jdoc_get(item, "value");
@@ -225,7 +228,7 @@ static void begin_config_path(struct buf *path, const struct span *key, struct s
     percent_encode(environment, "", path);
 }
 
-static int list_configs(struct run *r, struct span environment, struct span prefix,
+static int list_configs(struct directory_command *r, struct span environment, struct span prefix,
                         struct directory_objects *out)
 {
     const char *token = NULL;
@@ -253,7 +256,7 @@ static int list_configs(struct run *r, struct span environment, struct span pref
 }
 
 /* Lists the environments, including those that have configs but were never declared. */
-static int list_environments(struct run *r, struct directory_objects *out)
+static int list_environments(struct directory_command *r, struct directory_objects *out)
 {
     const struct jdoc *answer, *items = NULL;
     int status = directory_print_server_error(r, get_path(r, "/v1/environments", &answer));
@@ -271,7 +274,8 @@ static int list_environments(struct run *r, struct directory_objects *out)
     return status;
 }
 
-int directory_fetch_configs(struct run *r, struct selection s, struct directory_objects *out)
+int directory_fetch_configs(struct directory_command *r, struct object_selector s,
+                            struct directory_objects *out)
 {
     struct span environment, key = directory_split_env_and_name(s.kind, s.name, &environment);
     struct directory_objects all = { 0 };
@@ -295,7 +299,7 @@ int directory_fetch_configs(struct run *r, struct selection s, struct directory_
     return status;
 }
 
-void directory_fetch_environments(struct run *r)
+void directory_fetch_environments(struct directory_command *r)
 {
     bool hushed = cli_mute_errors(true);
     r->knows_environments = list_environments(r, &r->environments) == EXIT_DONE;
@@ -305,7 +309,8 @@ void directory_fetch_environments(struct run *r)
 
 /* ---- roles and quotas ---- */
 
-static int add_role(struct run *r, const struct jdoc *role, struct directory_objects *out)
+static int add_role(struct directory_command *r, const struct jdoc *role,
+                    struct directory_objects *out)
 {
     struct object x = { .kind = KIND(ROLE), .name = jdoc_get_text(role, "name") };
     const struct jdoc *permissions = jdoc_get(role, "permissions");
@@ -332,7 +337,8 @@ static int add_role(struct run *r, const struct jdoc *role, struct directory_obj
     return status;
 }
 
-int directory_fetch_roles(struct run *r, struct selection s, struct directory_objects *out)
+int directory_fetch_roles(struct directory_command *r, struct object_selector s,
+                          struct directory_objects *out)
 {
     const char *path =
         s.is_prefix ? "/v1/roles" : directory_object_url_path(s.kind, s.name, &r->scratch);
@@ -349,7 +355,8 @@ int directory_fetch_roles(struct run *r, struct selection s, struct directory_ob
     return status;
 }
 
-int directory_fetch_quotas(struct run *r, struct selection s, struct directory_objects *out)
+int directory_fetch_quotas(struct directory_command *r, struct object_selector s,
+                           struct directory_objects *out)
 {
     const struct jdoc *answer, *quotas = NULL;
     int status = directory_print_server_error(r, get_path(r, "/v1/quotas", &answer));
@@ -371,7 +378,7 @@ int directory_fetch_quotas(struct run *r, struct selection s, struct directory_o
 
 /* ---- rollouts ---- */
 
-static void add_rolling(struct run *r, const struct jdoc *rollout)
+static void add_rolling(struct directory_command *r, const struct jdoc *rollout)
 {
     const struct jdoc *changes = jdoc_get_typed(rollout, "changes", JDOC_ARRAY);
     /* Skip a superseded rollout, because its values are no longer served. */
@@ -391,7 +398,7 @@ static void add_rolling(struct run *r, const struct jdoc *rollout)
     }
 }
 
-int directory_fetch_rollouts(struct run *r)
+int directory_fetch_rollouts(struct directory_command *r)
 {
     for (const char *path = "/v1/rollouts?state=active";;) {
         const struct jdoc *page, *items = NULL;
@@ -409,7 +416,7 @@ int directory_fetch_rollouts(struct run *r)
 
 /* ---- the cluster's identity ---- */
 
-int directory_fetch_cluster_id(struct run *r)
+int directory_fetch_cluster_id(struct directory_command *r)
 {
     struct pb_member_list_response members = { 0 };
     struct span response = SPAN_NONE;
@@ -428,9 +435,10 @@ int directory_fetch_cluster_id(struct run *r)
 
 /* ---- all kinds ---- */
 
-static int read_selected(struct run *r, const struct object *x, bool is_prefix)
+static int read_selected(struct directory_command *r, const struct object *x, bool is_prefix)
 {
-    int status = x->kind->read(r, (struct selection){ x->kind, x->name, is_prefix }, &r->current);
+    int status =
+        x->kind->read(r, (struct object_selector){ x->kind, x->name, is_prefix }, &r->current);
     struct directory_error defect = { 0 };
     /* If the server refused the read, validate the object locally, because the cause may be an
      * invalid name in the user's file. */
@@ -452,7 +460,7 @@ static int read_selected(struct run *r, const struct object *x, bool is_prefix)
 /* Rejects an object whose name is not valid UTF-8. REST lists replace invalid bytes with U+FFFD, so
  * a listed name that contains U+FFFD is suspect. It is accepted only if it is listed once and the
  * object can be read by that name. */
-static int check_encoding(struct run *r, size_t i)
+static int check_encoding(struct directory_command *r, size_t i)
 {
     const struct object *x = &r->current.items[i];
     struct object stored = *x;
@@ -469,7 +477,7 @@ static int check_encoding(struct run *r, size_t i)
                : status;
 }
 
-int directory_fetch_current_state(struct run *r)
+int directory_fetch_current_state(struct directory_command *r)
 {
     int status = connect_once(r) ? EXIT_DONE : EXIT_UNREACHABLE;
     for (size_t i = 0; status == EXIT_DONE && i < r->owned_prefixes.n; i++)
@@ -485,18 +493,18 @@ int directory_fetch_current_state(struct run *r)
     return status;
 }
 
-int directory_fetch_object(struct run *r, const struct kind *kind, struct span name,
-                           struct object *out)
+int directory_fetch_object(struct directory_command *r, const struct object_kind *kind,
+                           struct span name, struct object *out)
 {
     struct directory_objects found = { 0 };
-    int status = kind->read(r, (struct selection){ kind, name, false }, &found);
+    int status = kind->read(r, (struct object_selector){ kind, name, false }, &found);
     *out = found.n ? found.items[0] : (struct object){ .kind = kind, .name = name };
     VEC_CLOSE(&found, &cli_heap);
     return status;
 }
 
-const struct object *directory_fetch_object_cached(struct run *r, const struct kind *kind,
-                                                   struct span name)
+const struct object *directory_fetch_object_cached(struct directory_command *r,
+                                                   const struct object_kind *kind, struct span name)
 {
     const struct object *known = directory_objects_find(&r->others, kind, name);
     struct object x;
@@ -518,7 +526,7 @@ const struct object *directory_fetch_object_cached(struct run *r, const struct k
 /* Gets an object's version. For the kinds that /v1/txn supports, it sends a dry run with a version
  * check that is meant to fail, and reads the actual version from the error. This is necessary
  * because no other route returns the version of shared rules. */
-static int request_version(struct run *r, const struct object *x, int64_t *version)
+static int request_version(struct directory_command *r, const struct object *x, int64_t *version)
 {
     const struct jdoc *answer;
     struct buf b;
@@ -542,7 +550,7 @@ static int request_version(struct run *r, const struct object *x, int64_t *versi
 
 /* Fetches the object's version over REST, for use as a write's precondition. The key version from
  * etcd's API would not work, because it starts again at 1 if the key is deleted and recreated. */
-int directory_fetch_object_version(struct run *r, struct object *x)
+int directory_fetch_object_version(struct directory_command *r, struct object *x)
 {
     struct object now;
     int64_t version;

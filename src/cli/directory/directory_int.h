@@ -24,7 +24,7 @@ struct source_file {
 };
 
 struct object {
-    const struct kind *kind;
+    const struct object_kind *kind;
     struct span name;  /* ENVIRONMENT/KEY for a config or flag */
     struct span value; /* JSON in a normal form, so that equal values have equal texts */
     /* The object's version. It is 0 until directory_fetch_object_version is called, and always 0
@@ -50,11 +50,11 @@ struct directory_error {
     struct span pointer;
 };
 
-struct run;
+struct directory_command;
 
 /* Selects the object with this name, or all whose names start with it. */
-struct selection {
-    const struct kind *kind;
+struct object_selector {
+    const struct object_kind *kind;
     struct span name;
     bool is_prefix;
 };
@@ -65,7 +65,7 @@ enum kind_scope {
     SCOPE_PER_ENVIRONMENT, /* one object per environment, named after it */
 };
 
-struct kind {
+struct object_kind {
     const char *section; /* the field of a YAML file that holds objects of this kind */
     const char *noun;
     enum kind_scope scope;
@@ -84,7 +84,8 @@ struct kind {
     bool versioned;        /* a write can be made conditional on the object's version */
     bool rolls_out;
     /* Appends all selected objects from the cluster. Fails instead of returning a partial list. */
-    int (*read)(struct run *r, struct selection s, struct directory_objects *out);
+    int (*read)(struct directory_command *r, struct object_selector s,
+                struct directory_objects *out);
     /* Converts a value from a file to its normal form, or sets *defect. If this pointer is NULL,
      * values are used unchanged. */
     struct span (*normalize)(const struct jdoc *value, struct arena *arena,
@@ -105,7 +106,7 @@ enum {
     KIND_USER_QUOTA,
     KIND_COUNT
 };
-extern const struct kind directory_kinds[KIND_COUNT];
+extern const struct object_kind directory_kinds[KIND_COUNT];
 #define KIND(name) (&directory_kinds[KIND_##name])
 #define KIND_SECTIONS                                                                              \
     "environments, configs, flags, shared_rules, schemas, guards, roles, policies, "               \
@@ -126,7 +127,7 @@ struct reaches {
 };
 
 struct planned_change {
-    const struct kind *kind;
+    const struct object_kind *kind;
     struct span name;
     struct object *before, *after; /* `before` is NULL for a creation, `after` for a deletion */
     size_t lookups;     /* number of keys that the server reads to resolve the value's references */
@@ -146,14 +147,14 @@ struct planned_change {
 
 /* One request of an apply: a transaction, or the write of one object that /v1/txn does not
  * support. */
-struct step {
+struct plan_step {
     struct planned_change **changes;
     size_t n;
 };
 
 /* An object that an active rollout is changing. Its stored value is still the old one. */
 struct object_in_rollout {
-    const struct kind *kind;
+    const struct object_kind *kind;
     struct span name;
     int64_t rollout;
     /* The plan has no change for this object, because its stored value already matches the
@@ -161,7 +162,7 @@ struct object_in_rollout {
     bool unplanned;
 };
 
-struct run {
+struct directory_command {
     struct options options; /* a copy of the command's options, with `quiet` set */
     struct arena *arena;
     struct arena scratch; /* temporary memory for one response or one validation */
@@ -195,7 +196,7 @@ struct run {
     const struct jdoc *saved_plan; /* the file given to apply --plan, or NULL */
     struct span change_log, cluster_id;
     VEC(struct planned_change *) changes;
-    VEC(struct step) steps;
+    VEC(struct plan_step) steps;
     /* Transactions must not be split, for example because the plan was shown as atomic. */
     bool keeps_steps;
     const char *disorder; /* error message if no valid order of the steps was found, or NULL */
@@ -208,97 +209,108 @@ struct run {
 
 /* ---- object.c ---- */
 
-void directory_init_command_state(struct run *r, const struct options *o, struct arena *arena);
-void directory_free_command_state(struct run *r);
+void directory_init_command_state(struct directory_command *r, const struct options *o,
+                                  struct arena *arena);
+void directory_free_command_state(struct directory_command *r);
 void directory_objects_add(struct directory_objects *list, struct object x);
 void directory_objects_sort(struct directory_objects *list);
 int directory_object_compare(const struct object *a, const struct object *b);
-struct object *directory_objects_find(const struct directory_objects *list, const struct kind *kind,
-                                      struct span name);
-void directory_add_managed_scope(struct run *r, struct selection s);
-void directory_finalize_managed_scopes(struct run *r);
-bool directory_manages_object(const struct run *r, const struct kind *kind, struct span name);
+struct object *directory_objects_find(const struct directory_objects *list,
+                                      const struct object_kind *kind, struct span name);
+void directory_add_managed_scope(struct directory_command *r, struct object_selector s);
+void directory_dedup_managed_scopes(struct directory_command *r);
+bool directory_manages_object(const struct directory_command *r, const struct object_kind *kind,
+                              struct span name);
 /* Splits ENVIRONMENT/KEY, and returns KEY. For a kind without environments, returns the whole name
  * and leaves *environment empty. */
-struct span directory_split_env_and_name(const struct kind *kind, struct span name,
+struct span directory_split_env_and_name(const struct object_kind *kind, struct span name,
                                          struct span *environment);
 /* Returns a text such as "config prod/app/timeout", with an unusual name in quotes. */
-const char *directory_object_label(const struct kind *kind, struct span name, struct arena *arena);
+const char *directory_object_label(const struct object_kind *kind, struct span name,
+                                   struct arena *arena);
 /* NULL if invalid */
 const struct jdoc *directory_parse_json(struct span json, struct arena *arena);
 
 /* ---- kinds.c ---- */
 
-const struct kind *directory_find_object_kind(struct span section);
+const struct object_kind *directory_find_object_kind(struct span section);
 /* These functions convert between a config's value and type in the REST API, and the normal form in
  * which values are compared. The type is NULL if the value implies it. */
 struct span directory_normalize_config(const struct jdoc *value, struct span type,
                                        struct arena *arena);
-struct span directory_split_config_value_and_type(struct span normal, const char **type);
+struct span directory_split_config_value_and_type(struct span normalized, const char **type);
 struct span directory_encode_quota_limits(const struct jdoc *quota, struct arena *arena);
 /* Writes an item of /v1/txn. An empty value deletes, and a negative version is left out. */
-void directory_write_txn_item(struct jsonw *w, const struct kind *kind, struct span name,
+void directory_write_txn_item(struct jsonw *w, const struct object_kind *kind, struct span name,
                               struct span value, int64_t version);
-const char *directory_object_url_path(const struct kind *kind, struct span name,
+const char *directory_object_url_path(const struct object_kind *kind, struct span name,
                                       struct arena *arena);
-struct span directory_build_put_body(const struct kind *kind, struct span value,
+struct span directory_build_put_body(const struct object_kind *kind, struct span value,
                                      struct arena *arena);
 struct rest_call;
 /* Validates a PUT request locally, with the server's own parser. If it is invalid, returns NULL and
- * sets *defect. */
+ * sets *error. */
 const struct rest_call *directory_parse_put_request(const char *path, struct span body,
                                                     struct arena *arena,
-                                                    struct directory_error *defect);
+                                                    struct directory_error *error);
 
 /* ---- role.c ---- */
 
 struct span directory_normalize_role(const struct jdoc *value, struct arena *arena,
-                                     struct directory_error *defect);
+                                     struct directory_error *error);
 
 /* ---- files.c ---- */
 
-int directory_load(struct run *r, const char *path);
+int directory_load(struct directory_command *r, const char *path);
 /* True for hidden files and documentation, which a directory may contain. */
 bool directory_is_ignored_file(const char *file_name);
-void directory_report_error(struct run *r, const struct object *x, struct directory_error defect);
-void directory_warn(struct run *r, const char *message); /* Copies the message into r->warnings. */
+void directory_report_error(struct directory_command *r, const struct object *x,
+                            struct directory_error error);
+/* Copies the message into r->warnings. */
+void directory_warn(struct directory_command *r, const char *message);
 /* EXIT_USAGE if any error was reported */
-int directory_exit_status_for_errors(const struct run *r);
+int directory_exit_status_for_errors(const struct directory_command *r);
 
 /* ---- cluster.c ---- */
 
 /* Sends a REST request. *out is the parsed response, even for an error status, or NULL. It is in
  * r->scratch, which this call resets; `path` and `body` may still point into that arena. An error
  * is not printed until directory_print_server_error is called. */
-int directory_send_request(struct run *r, const char *method, const char *path, struct span body,
-                           const struct jdoc **out);
-int directory_print_server_error(struct run *r, int status); /* returns `status` unchanged */
-void directory_disconnect(struct run *r);
+int directory_send_request(struct directory_command *r, const char *method, const char *path,
+                           struct span body, const struct jdoc **out);
+/* Returns `status` unchanged. */
+int directory_print_server_error(struct directory_command *r, int status);
+void directory_disconnect(struct directory_command *r);
 void directory_sleep_before_retry(void); /* waits before a request is retried */
-int directory_fetch_stored_objects(struct run *r, struct selection s,
+int directory_fetch_stored_objects(struct directory_command *r, struct object_selector s,
                                    struct directory_objects *out);
 /* Deletes the object's store key through etcd's API. This avoids the side effects of the normal
  * delete route for that kind of object. */
-int directory_delete_raw_key(struct run *r, const struct kind *kind, struct span name);
-int directory_fetch_configs(struct run *r, struct selection s, struct directory_objects *out);
-int directory_fetch_roles(struct run *r, struct selection s, struct directory_objects *out);
-int directory_fetch_quotas(struct run *r, struct selection s, struct directory_objects *out);
+int directory_delete_raw_key(struct directory_command *r, const struct object_kind *kind,
+                             struct span name);
+int directory_fetch_configs(struct directory_command *r, struct object_selector s,
+                            struct directory_objects *out);
+int directory_fetch_roles(struct directory_command *r, struct object_selector s,
+                          struct directory_objects *out);
+int directory_fetch_quotas(struct directory_command *r, struct object_selector s,
+                           struct directory_objects *out);
 /* Reads the cluster's objects that the directory owns or defines into r->current. */
-int directory_fetch_current_state(struct run *r);
-void directory_fetch_environments(struct run *r);
-int directory_fetch_cluster_id(struct run *r);
+int directory_fetch_current_state(struct directory_command *r);
+void directory_fetch_environments(struct directory_command *r);
+int directory_fetch_cluster_id(struct directory_command *r);
 /* Reads the objects that active rollouts are changing into r->rolling. */
-int directory_fetch_rollouts(struct run *r);
+int directory_fetch_rollouts(struct directory_command *r);
 /* Reads one object as it is now. Its value is empty if it does not exist. */
-int directory_fetch_object(struct run *r, const struct kind *kind, struct span name,
-                           struct object *out);
+int directory_fetch_object(struct directory_command *r, const struct object_kind *kind,
+                           struct span name, struct object *out);
 /* Reads an object outside the directory, and caches it in r->others. The result is valid until the
  * next call. Returns NULL if there is no server connection. */
-const struct object *directory_fetch_object_cached(struct run *r, const struct kind *kind,
+const struct object *directory_fetch_object_cached(struct directory_command *r,
+                                                   const struct object_kind *kind,
                                                    struct span name);
 /* Sets x->version, or fails if the object has changed since it was read. Like
  * directory_send_request, it does not print a refusal for lack of permission. */
-int directory_fetch_object_version(struct run *r, struct object *x);
+int directory_fetch_object_version(struct directory_command *r, struct object *x);
 
 /* ---- model.c ---- */
 
@@ -307,7 +319,7 @@ extern const struct config_callbacks directory_resolver;
 /* Fills in a config as the server stores it. The key is set even if the value is invalid. */
 bool directory_encode_config(const struct object *x, struct arena *arena, struct kv_put *out);
 /* Validates the changed objects and what they affect. */
-void directory_validate_changes(struct run *r);
+void directory_validate_changes(struct directory_command *r);
 
 /* ---- schemas.c ---- */
 
@@ -317,65 +329,65 @@ struct directory_error directory_find_schema_violation(struct object *schema,
                                                        struct arena *arena);
 /* True if the first len bytes of a config's key can name one of its schemas: the whole key, a
  * prefix that ends in a slash, or the empty name. */
-bool directory_key_prefix_can_have_schema(struct span key, size_t len);
-void directory_fetch_schemas(struct run *r); /* fills r->schemas */
-/* Returns a bit mask with one bit for each schema that the config violates. `after` selects the
- * schemas as they will be after the apply, instead of the current ones. */
-uint32_t directory_get_mask_of_violated_schemas(struct run *r, struct span key,
-                                                const struct kv_put *config, bool after,
-                                                struct arena *arena);
+bool directory_key_prefix_is_schema_name(struct span key, size_t len);
+void directory_fetch_schemas(struct directory_command *r); /* fills r->schemas */
+/* Returns a bit mask with one bit for each schema that the config violates. `after_apply` selects
+ * the schemas as they will be after the apply, instead of the current ones. */
+uint32_t directory_find_violated_schemas(struct directory_command *r, struct span key,
+                                         const struct kv_put *config, bool after_apply,
+                                         struct arena *arena);
 /* Warns if undoing a failed apply would have to restore an old value that a schema rejects. */
-void directory_warn_if_undo_breaks_schema(struct run *r);
-/* Warns about stored configs that violate a new schema and that the apply does not change. `survey`
- * is the field "values" of the response to the schema's dry run. */
-void directory_warn_if_values_break_schema(struct run *r, struct object *schema,
-                                           const struct jdoc *survey);
+void directory_warn_if_rollback_violates_schema(struct directory_command *r);
+/* Warns about stored configs that violate a new schema and that the apply does not change.
+ * `dry_run_result` is the field "values" of the response to the schema's dry run. */
+void directory_warn_if_configs_violate_schema(struct directory_command *r, struct object *schema,
+                                              const struct jdoc *dry_run_result);
 
 /* ---- limits.c ---- */
 
 /* Reports a change that exceeds a limit on the number of objects, or on the nesting of quotas. */
-void directory_check_count_and_nesting_limits(struct run *r);
+void directory_check_count_and_nesting_limits(struct directory_command *r);
 
 /* ---- permissions.c ---- */
 
 /* Warns if the caller lacks a permission that an undo of the steps needs. */
-void directory_warn_if_undo_lacks_permission(struct run *r);
+void directory_warn_if_rollback_lacks_permission(struct directory_command *r);
 
 /* ---- quotas.c ---- */
 
-int directory_check_quotas(struct run *r);
+int directory_check_quotas(struct directory_command *r);
 /* Warns if undoing a failed apply would have to restore an old value that exceeds a guard's size
  * limit. */
-void directory_warn_if_undo_too_large(struct run *r);
+void directory_warn_if_rollback_exceeds_size_limit(struct directory_command *r);
 
 /* ---- flags.c ---- */
 
 bool directory_flag_has_variant(const struct jdoc *flag, struct span variant);
-void directory_validate_feature_flags(struct run *r);
+void directory_validate_feature_flags(struct directory_command *r);
 
 /* ---- order.c ---- */
 
 /* Orders r->changes and divides them into r->steps, one for each request. Warns, or sets
  * r->disorder, if a value would be invalid between two steps. */
-void directory_split_plan_into_steps(struct run *r);
+void directory_split_plan_into_steps(struct directory_command *r);
 /* Returns an index near the middle at which the step can be split without separating changes that
  * must share a transaction. Returns 0 if there is none. */
-size_t directory_find_plan_step_split_index(struct step step);
+size_t directory_find_step_split_point(struct plan_step step);
 /* True if the last request may have been refused because the step is too large, and the step can be
  * split. */
-bool directory_plan_step_may_be_too_large(const struct run *r, struct step step);
+bool directory_plan_step_may_be_too_large(const struct directory_command *r, struct plan_step step);
 /* Splits step i in two, unless all its changes must share a transaction. May send requests. */
-void directory_split_plan_step_in_two(struct run *r, size_t i);
+void directory_split_plan_step_in_two(struct directory_command *r, size_t i);
 
 /* ---- parents.c ---- */
 
 /* Refuses a plan that deletes an environment while another environment still has it as its parent.
  * The server's dry run cannot check this, because it sees one step at a time, and so does not know
  * whether an earlier step deletes the child. */
-int directory_refuse_deleting_parent_env(struct run *r);
+int directory_refuse_deleting_parent_env(struct directory_command *r);
 /* True if the change declares an environment that others already use as their parent. Undoing it
  * then requires a forced deletion. */
-bool directory_new_env_has_children(struct run *r, const struct planned_change *c);
+bool directory_new_env_has_children(struct directory_command *r, const struct planned_change *c);
 /* The configs whose references are affected by changing an environment's parent, as reported by the
  * server. */
 struct dependents {
@@ -383,46 +395,46 @@ struct dependents {
     bool needed, incomplete;
 };
 /* Adds the dependent configs that the response to a step's dry run lists. */
-void directory_collect_dependent_configs(struct run *r, struct step step, const struct jdoc *answer,
-                                         struct dependents *out);
+void directory_collect_dependent_configs(struct directory_command *r, struct plan_step step,
+                                         const struct jdoc *answer, struct dependents *out);
 /* Checks that the dependent configs in d, and the directory's own configs, still resolve. */
-int directory_validate_dependent_configs(struct run *r, const struct dependents *d);
+int directory_validate_dependent_configs(struct directory_command *r, const struct dependents *d);
 
 /* ---- plan.c ---- */
 
 /* True if the stored object differs from the desired one. Either may be NULL. */
-bool directory_objects_differ(const struct run *r, const struct object *stored,
+bool directory_objects_differ(const struct directory_command *r, const struct object *stored,
                               const struct object *desired);
-void directory_compute_changes(struct run *r);
+void directory_compute_changes(struct directory_command *r);
 /* Loads the directory, reads the cluster, validates, and divides the changes into steps. */
-int directory_build_plan(struct run *r);
+int directory_build_plan(struct directory_command *r);
 /* Has the server check each step of the plan with a dry run. If `as_draft` is set, guards that
  * require approvals or a rollout do not fail the check. */
-int directory_dry_run_plan_steps(struct run *r, bool as_draft);
+int directory_dry_run_plan_steps(struct directory_command *r, bool as_draft);
 /* Returns why the changes cannot be one draft or one rollout, or NULL. */
-const char *directory_explain_why_draft_is_impossible(struct run *r, bool rollout);
+const char *directory_validate_plan_as_draft(struct directory_command *r, bool as_rollout);
 /* Call this after a guard has demanded a draft or a rollout. If the changes cannot form one,
  * returns the reason and what the user can do instead; otherwise returns NULL. For a rollout, it
  * sends a dry run to the server. */
-const char *directory_advise_if_draft_impossible(struct run *r, bool rollout);
+const char *directory_explain_draft_error_with_hint(struct directory_command *r, bool as_rollout);
 /* If the step exceeded a quota, prints what the step writes, because the server's error does not
  * include that. */
-void directory_explain_quota_error(struct run *r, struct step step);
+void directory_explain_quota_error(struct directory_command *r, struct plan_step step);
 /* Returns the path with the query that the options --confirm, --force and --now add. */
-const char *directory_add_write_query_params(struct run *r, const char *path);
+const char *directory_add_write_query_params(struct directory_command *r, const char *path);
 /* Returns the body of a transaction, a draft or a rollout. */
-struct span directory_build_txn_body(struct run *r, struct step step, bool undo);
+struct span directory_build_txn_body(struct directory_command *r, struct plan_step step, bool undo);
 /* Like directory_build_txn_body, with a title added. */
-struct span directory_build_draft_body(struct run *r, struct step step);
+struct span directory_build_draft_body(struct directory_command *r, struct plan_step step);
 struct span directory_hash_objects(const struct directory_objects *list, struct arena *arena);
 
 /* ---- print.c ---- */
 
 const char *directory_describe_active_rollout(const struct object_in_rollout *x,
                                               struct arena *arena);
-void directory_print_plan_text(struct run *r, bool valid);
-void directory_print_plan_markdown(struct run *r, bool valid);
+void directory_print_plan_text(struct directory_command *r, bool valid);
+void directory_print_plan_markdown(struct directory_command *r, bool valid);
 /* Prints the errors of an invalid directory, for which there is no plan. */
-void directory_print_errors(struct run *r);
+void directory_print_errors(struct directory_command *r);
 /* Writes the plan as fields of the JSON object that is open in `w`. */
-void directory_write_plan_json(struct run *r, bool valid, struct jsonw *w);
+void directory_write_plan_json(struct directory_command *r, bool valid, struct jsonw *w);

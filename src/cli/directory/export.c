@@ -15,19 +15,19 @@ enum { FILE_JSON_BYTES = 2 << 20, FILE_BYTES_MAX = 64 << 20 };
 
 /* ---- what is exported ---- */
 
-static void own_kind(struct run *r, const struct kind *kind, const char *environment,
-                     const char *prefix)
+static void own_kind(struct directory_command *r, const struct object_kind *kind,
+                     const char *environment, const char *prefix)
 {
-    struct selection s = { kind, span_text(prefix ? prefix : ""), true };
+    struct object_selector s = { kind, span_text(prefix ? prefix : ""), true };
     bool named_by_environment = kind == KIND(ENVIRONMENT) || kind->scope == SCOPE_PER_ENVIRONMENT;
     if (environment && named_by_environment)
-        s = (struct selection){ kind, span_text(environment), false };
+        s = (struct object_selector){ kind, span_text(environment), false };
     else if (environment && kind->scope == SCOPE_IN_ENVIRONMENT)
         s.name = ARENA_JOIN(r->arena, span_text(environment), SPAN("/"), s.name);
     directory_add_managed_scope(r, s);
 }
 
-static int select_objects(struct run *r)
+static int select_objects(struct directory_command *r)
 {
     const struct options *o = &r->options;
     const char *prefix = o->n_args ? o->args[0] : NULL;
@@ -44,12 +44,12 @@ static int select_objects(struct run *r)
         own_kind(r, &directory_kinds[i], NULL, NULL);
     for (char *rest = kinds ? arena_text(r->arena, span_text(kinds)) : NULL; rest;) {
         const char *word = strsep(&rest, ",");
-        const struct kind *kind = directory_find_object_kind(span_text(word));
+        const struct object_kind *kind = directory_find_object_kind(span_text(word));
         if (!kind)
             return cli_error(EXIT_USAGE, "unknown kind \"%s\"; known are " KIND_SECTIONS, word);
         own_kind(r, kind, environment, prefix);
     }
-    directory_finalize_managed_scopes(r);
+    directory_dedup_managed_scopes(r);
     return EXIT_DONE;
 }
 
@@ -102,7 +102,7 @@ static bool reads_back(struct span text, enum docfile_format format, struct span
 
 /* Writes one file as YAML. Falls back to JSON if the YAML reader would reject or alter the content,
  * as with very deep nesting. */
-static int write_document(struct run *r, const char *stem, struct span json)
+static int write_document(struct directory_command *r, const char *stem, struct span json)
 {
     const struct jdoc *root = directory_parse_json(json, &r->scratch);
     struct buf b;
@@ -162,7 +162,7 @@ static bool shares_file(const struct object *a, const struct object *b)
 }
 
 /* Returns the document that starts with object *at, and advances *at. */
-static struct span build_document(struct run *r, size_t *at)
+static struct span build_document(struct directory_command *r, size_t *at)
 {
     const struct object *first = &r->current.items[*at];
     bool single = first->kind->scope == SCOPE_PER_ENVIRONMENT;
@@ -190,7 +190,7 @@ static struct span build_document(struct run *r, size_t *at)
     return arena_take(&r->scratch, &b);
 }
 
-static int write_objects(struct run *r, const char *folder)
+static int write_objects(struct directory_command *r, const char *folder)
 {
     int status = EXIT_DONE;
     for (size_t at = 0, part = 0; status == EXIT_DONE && at < r->current.n;) {
@@ -216,7 +216,7 @@ static int write_objects(struct run *r, const char *folder)
 
 /* Writes confman.yaml, which lists the objects that the directory owns. An export has at most one
  * name or prefix for each kind. */
-static int write_manifest(struct run *r, const char *folder)
+static int write_manifest(struct directory_command *r, const char *folder)
 {
     const struct directory_objects *lists[] = { &r->owned_names, &r->owned_prefixes };
     struct buf b;
@@ -235,7 +235,7 @@ static int write_manifest(struct run *r, const char *folder)
 }
 
 /* Rejects invalid object names, which can exist if their keys were written through etcd's API. */
-static int check_names(struct run *r)
+static int check_names(struct directory_command *r)
 {
     for (size_t i = 0; i < r->current.n; i++) {
         const struct object *x = &r->current.items[i];
@@ -251,7 +251,7 @@ static int check_names(struct run *r)
 
 /* Checks that the environment exists, because the export of a mistyped one would just look
  * empty. */
-static int check_environment(struct run *r)
+static int check_environment(struct directory_command *r)
 {
     const char *name = option_text(&r->options, "environment");
     if (!name || r->current.n || strcmp(name, "default") == 0)
@@ -267,7 +267,7 @@ static int check_environment(struct run *r)
 int directory_export(const struct options *o, struct arena *arena)
 {
     const char *folder = option_text(o, "dir");
-    struct run r;
+    struct directory_command r;
     directory_init_command_state(&r, o, arena);
     int status = select_objects(&r);
     if (status == EXIT_DONE)

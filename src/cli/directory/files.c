@@ -14,20 +14,20 @@
 #include "wire/yaml/yaml.h"
 
 struct loader {
-    struct run *run;
+    struct directory_command *run;
     const struct source_file *file;
     bool has_manifest;
 };
 
 /* ---- errors ---- */
 
-static bool count_error(struct run *r)
+static bool count_error(struct directory_command *r)
 {
     return ++r->errors <= DIRECTORY_ERRORS_MAX;
 }
 
-static void report_at(struct run *r, const struct source_file *file, const struct jdoc *node,
-                      struct span below, const char *message)
+static void report_at(struct directory_command *r, const struct source_file *file,
+                      const struct jdoc *node, struct span below, const char *message)
 {
     struct buf pointer;
     size_t line, column;
@@ -46,28 +46,29 @@ static void refuse(struct loader *l, const struct jdoc *node, const char *messag
     report_at(l->run, l->file, node, SPAN_NONE, message);
 }
 
-static void refuse_path(struct run *r, const char *path, const char *message)
+static void refuse_path(struct directory_command *r, const char *path, const char *message)
 {
     if (count_error(r))
         cli_error(EXIT_USAGE, "%s: %s", path, message);
 }
 
-void directory_report_error(struct run *r, const struct object *x, struct directory_error defect)
+void directory_report_error(struct directory_command *r, const struct object *x,
+                            struct directory_error error)
 {
-    const char *end = defect.message[0] == '/' ? strstr(defect.message, ": ") : NULL;
-    if (end && !defect.pointer.len) /* Some parsers put the JSON pointer in front of the message. */
-        defect = (struct directory_error){ end + 2, span_of(defect.message,
-                                                            (size_t)(end - defect.message)) };
+    const char *end = error.message[0] == '/' ? strstr(error.message, ": ") : NULL;
+    if (end && !error.pointer.len) /* Some parsers put the JSON pointer in front of the message. */
+        error = (struct directory_error){ end + 2,
+                                          span_of(error.message, (size_t)(end - error.message)) };
     const char *message = arena_format(
         &r->scratch, "%s: %.*s%s%s", directory_object_label(x->kind, x->name, &r->scratch),
-        SPAN_ARG(defect.pointer), defect.pointer.len ? ": " : "", defect.message);
+        SPAN_ARG(error.pointer), error.pointer.len ? ": " : "", error.message);
     if (x->file)
-        report_at(r, x->file, x->node, defect.pointer, message);
+        report_at(r, x->file, x->node, error.pointer, message);
     else
         refuse_path(r, "the changes break an object outside the directory", message);
 }
 
-void directory_warn(struct run *r, const char *message)
+void directory_warn(struct directory_command *r, const char *message)
 {
     if (r->warnings.n > DIRECTORY_ERRORS_MAX)
         return;
@@ -76,7 +77,7 @@ void directory_warn(struct run *r, const char *message)
     VEC_PUSH(&r->warnings, &cli_heap, arena_text(r->arena, span_text(message)));
 }
 
-int directory_exit_status_for_errors(const struct run *r)
+int directory_exit_status_for_errors(const struct directory_command *r)
 {
     if (r->errors > DIRECTORY_ERRORS_MAX)
         cli_error(EXIT_USAGE, "%zu more errors are not shown", r->errors - DIRECTORY_ERRORS_MAX);
@@ -85,9 +86,9 @@ int directory_exit_status_for_errors(const struct run *r)
 
 /* ---- the manifest ---- */
 
-static void read_owned(struct loader *l, const struct kind *kind, const struct jdoc *entry)
+static void read_owned(struct loader *l, const struct object_kind *kind, const struct jdoc *entry)
 {
-    struct selection s = { kind, entry->text, false };
+    struct object_selector s = { kind, entry->text, false };
     if (entry->type != JDOC_STRING) {
         refuse(l, entry, "must be a name, or a prefix followed by *; quote it");
         return;
@@ -110,7 +111,7 @@ static void read_owns(struct loader *l, const struct jdoc *owns)
 {
     for (uint32_t i = 0; i < owns->n; i++) {
         const struct jdoc *list = &owns->items[i];
-        const struct kind *kind = directory_find_object_kind(list->name);
+        const struct object_kind *kind = directory_find_object_kind(list->name);
         if (!kind)
             refuse(l, list, "unknown kind; known are " KIND_SECTIONS);
         else if (list->type != JDOC_ARRAY)
@@ -122,10 +123,10 @@ static void read_owns(struct loader *l, const struct jdoc *owns)
 
 /* ---- objects ---- */
 
-static void add_object(struct loader *l, const struct kind *kind, struct span name,
+static void add_object(struct loader *l, const struct object_kind *kind, struct span name,
                        const struct jdoc *node)
 {
-    struct run *r = l->run;
+    struct directory_command *r = l->run;
     struct object x = { .kind = kind, .name = name, .file = l->file, .node = node };
     struct directory_error defect = { 0 };
     arena_reset(&r->scratch);
@@ -137,7 +138,8 @@ static void add_object(struct loader *l, const struct kind *kind, struct span na
         directory_objects_add(&r->desired, x);
 }
 
-static void read_section(struct loader *l, const struct kind *kind, const struct jdoc *section)
+static void read_section(struct loader *l, const struct object_kind *kind,
+                         const struct jdoc *section)
 {
     struct span environment = jdoc_get_text(section->parent, "environment");
     if (kind->scope != SCOPE_CLUSTER && !jdoc_get(section->parent, "environment")) {
@@ -158,7 +160,7 @@ static void read_section(struct loader *l, const struct kind *kind, const struct
 
 static void read_field(struct loader *l, const struct jdoc *field, bool is_manifest)
 {
-    const struct kind *kind = directory_find_object_kind(field->name);
+    const struct object_kind *kind = directory_find_object_kind(field->name);
     if (kind) {
         if (field->type != JDOC_NULL)
             read_section(l, kind, field);
@@ -208,7 +210,7 @@ static void check_numbers(struct loader *l)
 static void read_document(struct loader *l, struct source_file *file, enum docfile_format format,
                           bool is_manifest)
 {
-    struct run *r = l->run;
+    struct directory_command *r = l->run;
     struct docfile doc;
     struct buf room;
     const char *why;
@@ -319,7 +321,7 @@ static bool has_manifest(const char *folder, struct arena *arena)
     return false;
 }
 
-int directory_load(struct run *r, const char *path)
+int directory_load(struct directory_command *r, const char *path)
 {
     struct loader l = { .run = r };
     if (!path[0] || !has_manifest(path, r->arena))
@@ -328,7 +330,7 @@ int directory_load(struct run *r, const char *path)
                          ".yaml; confman export --dir writes one",
                          path);
     read_folder(&l, path, 0);
-    directory_finalize_managed_scopes(r);
+    directory_dedup_managed_scopes(r);
     directory_objects_sort(&r->desired);
     for (size_t i = 1; i < r->desired.n; i++) {
         const struct object *x = &r->desired.items[i];

@@ -8,7 +8,7 @@
 /* State for looking up flags and shared rules, either as the cluster has them now or, if `after` is
  * set, as they will be once the directory is applied. */
 struct view {
-    struct run *run;
+    struct directory_command *run;
     struct arena *arena;
     bool after;
     bool uncertain; /* the last search needed an object that could not be read */
@@ -25,9 +25,9 @@ struct target {
 
 /* Returns an object's value in the view `v`. The result is empty if the object does not exist or
  * could not be read. In the second case v->uncertain is set. */
-static struct span find_value(struct view *v, const struct kind *kind, struct span name)
+static struct span find_value(struct view *v, const struct object_kind *kind, struct span name)
 {
-    const struct run *r = v->run;
+    const struct directory_command *r = v->run;
     const struct object *x = directory_objects_find(&r->desired, kind, name);
     if (x || directory_manages_object(r, kind, name)) {
         x = v->after ? x : directory_objects_find(&r->current, kind, name);
@@ -125,7 +125,7 @@ static const char *describe_missing(struct target t, struct arena *arena)
 static void check_target(struct view *v, const struct object *x, const struct jdoc *node,
                          struct target t)
 {
-    struct run *r = v->run;
+    struct directory_command *r = v->run;
     struct view before = { .run = r, .arena = v->arena };
     struct span environment;
     struct buf pointer;
@@ -216,11 +216,11 @@ static bool may_break_others(const struct planned_change *c, struct arena *arena
 
 static void check_other_flags(struct view *v)
 {
-    struct run *r = v->run;
+    struct directory_command *r = v->run;
     struct directory_objects all = { 0 };
     bool hushed = cli_mute_errors(true);
-    int status =
-        directory_fetch_stored_objects(r, (struct selection){ KIND(FLAG), SPAN_NONE, true }, &all);
+    int status = directory_fetch_stored_objects(
+        r, (struct object_selector){ KIND(FLAG), SPAN_NONE, true }, &all);
     cli_mute_errors(hushed);
     if (status != EXIT_DONE)
         directory_warn(r, "flags outside the directory could not be read, so their shared rules "
@@ -231,7 +231,7 @@ static void check_other_flags(struct view *v)
     VEC_CLOSE(&all, &cli_heap);
 }
 
-void directory_validate_feature_flags(struct run *r)
+void directory_validate_feature_flags(struct directory_command *r)
 {
     struct arena arena; /* Use a separate arena, because requests reset r->scratch. */
     struct view v = { .run = r, .arena = &arena, .after = true };

@@ -10,7 +10,7 @@
 
 /* ---- requests ---- */
 
-void directory_write_txn_item(struct jsonw *w, const struct kind *kind, struct span name,
+void directory_write_txn_item(struct jsonw *w, const struct object_kind *kind, struct span name,
                               struct span value, int64_t version)
 {
     struct span environment, key = directory_split_env_and_name(kind, name, &environment);
@@ -33,7 +33,7 @@ void directory_write_txn_item(struct jsonw *w, const struct kind *kind, struct s
     jsonw_object_end(w);
 }
 
-const char *directory_object_url_path(const struct kind *kind, struct span name,
+const char *directory_object_url_path(const struct object_kind *kind, struct span name,
                                       struct arena *arena)
 {
     struct buf b;
@@ -45,7 +45,7 @@ const char *directory_object_url_path(const struct kind *kind, struct span name,
 
 /* Builds the body that writes one object. A Vault policy is always sent in base64, because Vault's
  * API decodes any text that happens to be valid base64. */
-struct span directory_build_put_body(const struct kind *kind, struct span value,
+struct span directory_build_put_body(const struct object_kind *kind, struct span value,
                                      struct arena *arena)
 {
     struct buf b;
@@ -60,7 +60,7 @@ struct span directory_build_put_body(const struct kind *kind, struct span value,
 
 const struct rest_call *directory_parse_put_request(const char *path, struct span body,
                                                     struct arena *arena,
-                                                    struct directory_error *defect)
+                                                    struct directory_error *error)
 {
     struct http_request *http = ARENA_NEW(arena, struct http_request);
     struct rest_call *call = ARENA_NEW(arena, struct rest_call);
@@ -69,7 +69,7 @@ const struct rest_call *directory_parse_put_request(const char *path, struct spa
     enum err e = rest_parse_request(http, arena, call, &detail);
     if (e == ERR_OK)
         return call;
-    defect->message = detail ? detail : err_native_text(e);
+    error->message = detail ? detail : err_native_text(e);
     return NULL;
 }
 
@@ -93,13 +93,13 @@ struct span directory_normalize_config(const struct jdoc *value, struct span typ
     return ambiguous ? ARENA_JOIN(arena, SPAN("{\"$json\":"), text, SPAN("}")) : text;
 }
 
-struct span directory_split_config_value_and_type(struct span normal, const char **type)
+struct span directory_split_config_value_and_type(struct span normalized, const char **type)
 {
-    *type = span_starts(normal, SPAN("{\"$bytes\":"))  ? "bytes"
-            : span_starts(normal, SPAN("{\"$json\":")) ? "json"
-                                                       : NULL;
-    normal.len -= *type != NULL;
-    return span_from(normal, *type ? strlen("{\"$\":") + strlen(*type) : 0);
+    *type = span_starts(normalized, SPAN("{\"$bytes\":"))  ? "bytes"
+            : span_starts(normalized, SPAN("{\"$json\":")) ? "json"
+                                                           : NULL;
+    normalized.len -= *type != NULL;
+    return span_from(normalized, *type ? strlen("{\"$\":") + strlen(*type) : 0);
 }
 
 static struct span normalize_config(const struct jdoc *value, struct arena *arena,
@@ -244,7 +244,7 @@ static void check_policy(const struct object *x, struct arena *arena,
  * are only a preference: see order.c. */
 
 /* clang-format off */
-const struct kind directory_kinds[KIND_COUNT] = {
+const struct object_kind directory_kinds[KIND_COUNT] = {
     [KIND_ENVIRONMENT] = { "environments", "environment", SCOPE_CLUSTER, 1, 8,
         .txn_kind = "environment", .stored = "confman/env/", .versioned = true,
         .read = directory_fetch_stored_objects, .normalize = normalize_environment,
@@ -280,9 +280,9 @@ const struct kind directory_kinds[KIND_COUNT] = {
 };
 /* clang-format on */
 
-const struct kind *directory_find_object_kind(struct span section)
+const struct object_kind *directory_find_object_kind(struct span section)
 {
-    for (const struct kind *k = directory_kinds; k < directory_kinds + KIND_COUNT; k++)
+    for (const struct object_kind *k = directory_kinds; k < directory_kinds + KIND_COUNT; k++)
         if (span_is(section, k->section))
             return k;
     return NULL;

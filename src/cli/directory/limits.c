@@ -4,7 +4,7 @@
 #include "core/config/config.h"
 #include "core/limit/limit.h"
 
-static bool adds(const struct run *r, const struct kind *kind)
+static bool adds(const struct directory_command *r, const struct object_kind *kind)
 {
     for (size_t i = 0; i < r->changes.n; i++)
         if (r->changes.items[i]->kind == kind && !r->changes.items[i]->before)
@@ -14,12 +14,13 @@ static bool adds(const struct run *r, const struct kind *kind)
 
 /* Appends the cluster's objects of a kind. If they cannot be listed, appends only those that were
  * read earlier. */
-static void read_existing(struct run *r, const struct kind *kind, struct directory_objects *out)
+static void read_existing(struct directory_command *r, const struct object_kind *kind,
+                          struct directory_objects *out)
 {
     size_t n = out->n;
     bool hushed = cli_mute_errors(true);
-    bool listed =
-        r->client && kind->read(r, (struct selection){ kind, SPAN(""), true }, out) == EXIT_DONE;
+    bool listed = r->client &&
+                  kind->read(r, (struct object_selector){ kind, SPAN(""), true }, out) == EXIT_DONE;
     cli_mute_errors(hushed);
     if (listed)
         return;
@@ -31,9 +32,9 @@ static void read_existing(struct run *r, const struct kind *kind, struct directo
 
 /* Checks the number of objects against `max` after each step. Without a server connection there are
  * no steps, and every object counts as an addition. */
-static void check_count(struct run *r, const struct kind *kind, size_t max)
+static void check_count(struct directory_command *r, const struct object_kind *kind, size_t max)
 {
-    const struct step all = { r->changes.items, r->changes.n };
+    const struct plan_step all = { r->changes.items, r->changes.n };
     struct directory_objects existing = { 0 };
     if (!adds(r, kind))
         return;
@@ -41,7 +42,7 @@ static void check_count(struct run *r, const struct kind *kind, size_t max)
     size_t count = existing.n;
     VEC_CLOSE(&existing, &cli_heap);
     for (size_t i = 0; i < (r->steps.n ? r->steps.n : 1); i++) {
-        struct step step = r->steps.n ? r->steps.items[i] : all;
+        struct plan_step step = r->steps.n ? r->steps.items[i] : all;
         const struct object *added = NULL;
         for (struct planned_change **c = step.changes; c < step.changes + step.n; c++) {
             if ((*c)->kind != kind)
@@ -74,7 +75,7 @@ static bool simulate_quota(struct limit_table *table, const struct object *x, bo
     return e != ERR_LIMITS_TOO_MANY;
 }
 
-static void check_quota_table(struct run *r)
+static void check_quota_table(struct directory_command *r)
 {
     struct directory_objects existing = { 0 };
     if (!adds(r, KIND(PREFIX_QUOTA)) && !adds(r, KIND(USER_QUOTA)))
@@ -101,7 +102,7 @@ static void check_quota_table(struct run *r)
     VEC_CLOSE(&existing, &cli_heap);
 }
 
-void directory_check_count_and_nesting_limits(struct run *r)
+void directory_check_count_and_nesting_limits(struct directory_command *r)
 {
     check_count(r, KIND(ENVIRONMENT), ENVIRONMENTS_MAX);
     check_count(r, KIND(SCHEMA), RULES_MAX);

@@ -8,7 +8,7 @@
 
 /* The state after the apply. */
 struct model {
-    struct run *run;
+    struct directory_command *run;
     const struct directory_objects *objects;
     struct kv *kv; /* NULL until a reference needs it */
     bool changes_environments;
@@ -23,7 +23,7 @@ struct model {
 
 static const struct object *find_environment(const struct model *m, struct span name)
 {
-    const struct run *r = m->run;
+    const struct directory_command *r = m->run;
     const struct object *x = directory_objects_find(m->objects, KIND(ENVIRONMENT), name);
     return x || directory_manages_object(r, KIND(ENVIRONMENT), name)
                ? x
@@ -36,7 +36,7 @@ static struct span parent_of(const struct model *m, struct span name)
     return x ? environment_parse_parent(x->value, &m->run->scratch) : SPAN_NONE;
 }
 
-static bool defines_objects_in(const struct run *r, struct span name)
+static bool defines_objects_in(const struct directory_command *r, struct span name)
 {
     struct span environment;
     for (size_t i = 0; i < r->desired.n; i++) {
@@ -54,7 +54,7 @@ static bool defines_objects_in(const struct run *r, struct span name)
  * warns only if the directory owns the parent, because an apply might then have to delete it. */
 static void check_parent(struct model *m, const struct object *x, struct span parent)
 {
-    struct run *r = m->run;
+    struct directory_command *r = m->run;
     const char *problem;
     if (!parent.len || find_environment(m, parent) || span_is(parent, "default") ||
         defines_objects_in(r, parent))
@@ -133,7 +133,7 @@ static void open_store(struct model *m)
 static void on_lookup(void *context, struct span key)
 {
     struct model *m = context;
-    const struct run *r = m->run;
+    const struct directory_command *r = m->run;
     struct span environment, name = span_from(key, strlen(DIRECTORY_CONFIG_KEYS));
     const struct object *x = directory_objects_find(m->objects, KIND(CONFIG), name);
     const struct object *stored = directory_objects_find(&r->current, KIND(CONFIG), name);
@@ -167,11 +167,11 @@ static bool resolve_config(struct model *m, struct span environment, struct kv_p
         return true;
     if (!m->kv)
         open_store(m);
-    struct resolving r = { .world = &directory_resolver,
-                           .kv = m->kv,
-                           .arena = &m->run->scratch,
-                           .on_lookup = on_lookup,
-                           .on_lookup_context = m };
+    struct resolve_context r = { .world = &directory_resolver,
+                                 .kv = m->kv,
+                                 .arena = &m->run->scratch,
+                                 .on_lookup = on_lookup,
+                                 .on_lookup_context = m };
     enum err e = resolve(&r, config->key, environment, config->value, config->type, &config->value);
     if (e != ERR_OK && m->affected && !m->uncertain)
         directory_report_error(
@@ -185,7 +185,7 @@ static bool resolve_config(struct model *m, struct span environment, struct kv_p
 static void check_schemas(struct model *m, struct span key, const struct kv_put *resolved)
 {
     for (size_t len = 0; len <= key.len; len++) {
-        if (!directory_key_prefix_can_have_schema(key, len))
+        if (!directory_key_prefix_is_schema_name(key, len))
             continue;
         struct span name = span_of(key.data, len);
         struct object *schema = directory_objects_find(m->objects, KIND(SCHEMA), name);
@@ -223,7 +223,7 @@ static void check_config(struct model *m, const struct object *x)
 
 /* ---- all objects ---- */
 
-static void check_desired(struct run *r)
+static void check_desired(struct directory_command *r)
 {
     struct model m = { .run = r, .objects = &r->desired };
     for (size_t i = 0; i < r->changes.n; i++)
@@ -242,7 +242,7 @@ static void check_desired(struct run *r)
 
 /* Warns about a "*" that is taken literally. The mistake is easy to make, because "*" is a wildcard
  * in "owns" and in Vault policies. */
-static void warn_of_wildcard(struct run *r, const struct object *x)
+static void warn_of_wildcard(struct directory_command *r, const struct object *x)
 {
     struct span text = x->kind == KIND(ROLE) ? x->value : x->name;
     bool has_prefix = x->kind == KIND(SCHEMA) || x->kind == KIND(GUARD) || x->kind == KIND(ROLE) ||
@@ -257,7 +257,7 @@ static void warn_of_wildcard(struct run *r, const struct object *x)
 /* Warns about an environment name that looks mistyped: it is neither stored nor declared, but
  * resembles a stored name. The server would accept it, because a write creates its environment.
  * `seen` holds the names already checked. */
-static void warn_of_new_environment(struct run *r, const struct object *x,
+static void warn_of_new_environment(struct directory_command *r, const struct object *x,
                                     struct directory_objects *seen)
 {
     struct span name;
@@ -281,7 +281,7 @@ static void warn_of_new_environment(struct run *r, const struct object *x,
                             given, near));
 }
 
-void directory_validate_changes(struct run *r)
+void directory_validate_changes(struct directory_command *r)
 {
     struct directory_objects seen = { 0 };
     for (size_t i = 0; i < r->changes.n; i++) {

@@ -5,14 +5,15 @@
 #include "cli/directory/yaml_text.h"
 #include "core/schema/schema.h"
 
-void directory_init_command_state(struct run *r, const struct options *o, struct arena *arena)
+void directory_init_command_state(struct directory_command *r, const struct options *o,
+                                  struct arena *arena)
 {
-    *r = (struct run){ .options = *o, .arena = arena };
+    *r = (struct directory_command){ .options = *o, .arena = arena };
     r->options.quiet = true;
     arena_open(&r->scratch, &cli_heap);
 }
 
-void directory_free_command_state(struct run *r)
+void directory_free_command_state(struct directory_command *r)
 {
     struct directory_objects *lists[] = { &r->desired,        &r->current,      &r->owned_names,
                                           &r->owned_prefixes, &r->environments, &r->others,
@@ -59,8 +60,8 @@ void directory_objects_sort(struct directory_objects *list)
 
 /* Returns the object of this kind with the greatest name that is less than or equal to `name`, or
  * NULL. */
-static struct object *find_floor(const struct directory_objects *list, const struct kind *kind,
-                                 struct span name)
+static struct object *find_floor(const struct directory_objects *list,
+                                 const struct object_kind *kind, struct span name)
 {
     const struct object wanted = { .kind = kind, .name = name };
     size_t low = 0, high = list->n;
@@ -74,8 +75,8 @@ static struct object *find_floor(const struct directory_objects *list, const str
     return low && list->items[low - 1].kind == kind ? &list->items[low - 1] : NULL;
 }
 
-struct object *directory_objects_find(const struct directory_objects *list, const struct kind *kind,
-                                      struct span name)
+struct object *directory_objects_find(const struct directory_objects *list,
+                                      const struct object_kind *kind, struct span name)
 {
     struct object *x = find_floor(list, kind, name);
     return x && span_equal(x->name, name) ? x : NULL;
@@ -83,13 +84,13 @@ struct object *directory_objects_find(const struct directory_objects *list, cons
 
 /* ---- ownership ---- */
 
-void directory_add_managed_scope(struct run *r, struct selection s)
+void directory_add_managed_scope(struct directory_command *r, struct object_selector s)
 {
     directory_objects_add(s.is_prefix ? &r->owned_prefixes : &r->owned_names,
                           (struct object){ .kind = s.kind, .name = s.name });
 }
 
-static bool has_prefix_of(const struct directory_objects *prefixes, const struct kind *kind,
+static bool has_prefix_of(const struct directory_objects *prefixes, const struct object_kind *kind,
                           struct span name)
 {
     const struct object *x = find_floor(prefixes, kind, name);
@@ -98,7 +99,7 @@ static bool has_prefix_of(const struct directory_objects *prefixes, const struct
 
 /* Removes the owned names and prefixes that a wider prefix covers, so that no object is read
  * twice. */
-void directory_finalize_managed_scopes(struct run *r)
+void directory_dedup_managed_scopes(struct directory_command *r)
 {
     struct directory_objects *prefixes = &r->owned_prefixes, *names = &r->owned_names;
     size_t n_prefixes = prefixes->n, n_names = names->n;
@@ -113,7 +114,8 @@ void directory_finalize_managed_scopes(struct run *r)
             names->items[names->n++] = names->items[i];
 }
 
-bool directory_manages_object(const struct run *r, const struct kind *kind, struct span name)
+bool directory_manages_object(const struct directory_command *r, const struct object_kind *kind,
+                              struct span name)
 {
     return has_prefix_of(&r->owned_prefixes, kind, name) ||
            directory_objects_find(&r->owned_names, kind, name);
@@ -121,7 +123,7 @@ bool directory_manages_object(const struct run *r, const struct kind *kind, stru
 
 /* ---- names and values ---- */
 
-struct span directory_split_env_and_name(const struct kind *kind, struct span name,
+struct span directory_split_env_and_name(const struct object_kind *kind, struct span name,
                                          struct span *environment)
 {
     *environment = kind->scope == SCOPE_CLUSTER ? SPAN_NONE : name;
@@ -134,7 +136,8 @@ struct span directory_split_env_and_name(const struct kind *kind, struct span na
     return span_from(name, environment->len + 1);
 }
 
-const char *directory_object_label(const struct kind *kind, struct span name, struct arena *arena)
+const char *directory_object_label(const struct object_kind *kind, struct span name,
+                                   struct arena *arena)
 {
     struct buf b;
     buf_open(&b, &cli_heap);

@@ -22,7 +22,8 @@ struct load {
     size_t changes, bytes, lookups;
 };
 
-static void add_load(const struct run *r, struct load *l, const struct planned_change *c)
+static void add_load(const struct directory_command *r, struct load *l,
+                     const struct planned_change *c)
 {
     size_t before = c->before ? c->before->value.len : 0,
            after = c->after ? c->after->value.len : 0;
@@ -33,7 +34,7 @@ static void add_load(const struct run *r, struct load *l, const struct planned_c
         ITEM_BYTES + 2 * c->name.len + r->change_log.len + (before > after ? before : after);
 }
 
-static bool fits(const struct run *r, struct load l)
+static bool fits(const struct directory_command *r, struct load l)
 {
     return l.changes <= (r->change_log.len ? CHANGES_MAX / 2 : CHANGES_MAX) &&
            l.bytes <= STEP_BYTES_MAX;
@@ -58,8 +59,8 @@ struct watch {
 enum tolerance { TOLERATE_NOTHING, TOLERATE_VARIANTS, TOLERATE_ABSENCE, TOLERATE_ALL };
 
 struct orderer {
-    struct run *run;
-    struct state state;
+    struct directory_command *run;
+    struct plan_simulation state;
     VEC(struct planned_change *) waiting;
     struct planned_change **taken; /* where the next scheduled change is stored in run->changes */
     struct planned_change *group[CHANGES_MAX + 1];
@@ -227,7 +228,7 @@ static bool run_pass(struct orderer *o, enum pass pass)
 
 static void report_broken(const struct orderer *o)
 {
-    struct run *r = o->run;
+    struct directory_command *r = o->run;
     const struct value *v = o->broken;
     const char *label = directory_object_label(v->kind, v->key, r->arena);
     const char *text = arena_format(
@@ -241,7 +242,7 @@ static void report_broken(const struct orderer *o)
         directory_warn(r, text);
 }
 
-static void find_order(struct run *r, struct step all, bool changes_schemas)
+static void find_order(struct directory_command *r, struct plan_step all, bool changes_schemas)
 {
     struct orderer o = { .run = r, .taken = all.changes, .changes_schemas = changes_schemas };
     struct planned_change *next;
@@ -282,7 +283,7 @@ static int compare_phases(const void *left, const void *right)
 /* Returns how many changes from the start of `rest` fit into one transaction. Changes linked by
  * joins_previous are never separated, and the first such group is included even if it is too large.
  * Keys that the server reads to resolve references count toward the limit too. */
-static size_t count_fitting(const struct run *r, struct step rest)
+static size_t count_fitting(const struct directory_command *r, struct plan_step rest)
 {
     struct load load = { 0 };
     size_t n = 0;
@@ -296,7 +297,7 @@ static size_t count_fitting(const struct run *r, struct step rest)
     return n;
 }
 
-void directory_split_plan_into_steps(struct run *r)
+void directory_split_plan_into_steps(struct directory_command *r)
 {
     struct planned_change **changes = r->changes.items;
     struct load load = { 0 };
@@ -314,18 +315,19 @@ void directory_split_plan_into_steps(struct run *r)
     if (load.changes && (!is_one || r->changes.n > load.changes))
         directory_fetch_schemas(r);
     if (load.changes && (!is_one || first))
-        find_order(r, (struct step){ changes + first, load.changes }, first > 0);
+        find_order(r, (struct plan_step){ changes + first, load.changes }, first > 0);
     for (size_t i = 0, n; i < r->changes.n; i += n) {
         n = !changes[i]->kind->txn_kind ? 1
-            : is_one                    ? load.changes
-                     : count_fitting(r, (struct step){ changes + i, first + load.changes - i });
-        VEC_PUSH(&r->steps, &cli_heap, ((struct step){ changes + i, n }));
+            : is_one
+                ? load.changes
+                : count_fitting(r, (struct plan_step){ changes + i, first + load.changes - i });
+        VEC_PUSH(&r->steps, &cli_heap, ((struct plan_step){ changes + i, n }));
     }
 }
 
 /* ---- steps that are too large for the server ---- */
 
-size_t directory_find_plan_step_split_index(struct step step)
+size_t directory_find_step_split_point(struct plan_step step)
 {
     size_t cut = 0;
     for (size_t i = 1; i < step.n && (!cut || i <= step.n / 2); i++)
@@ -336,30 +338,30 @@ size_t directory_find_plan_step_split_index(struct step step)
 /* True if the server may have refused the step as too large, and the step can be split. That can
  * happen although count_fitting has sized the step, because the server's limits depend on its
  * settings, and on environments and configs outside the directory. */
-bool directory_plan_step_may_be_too_large(const struct run *r, struct step step)
+bool directory_plan_step_may_be_too_large(const struct directory_command *r, struct plan_step step)
 {
     bool too_large = r->http_status == 413 ? !span_is(r->error_code, "guard_size")
                                            : span_is(r->error_code, "reference_limit") ||
                                                  span_is(r->error_code, "schema_steps");
-    return too_large && !r->keeps_steps && directory_find_plan_step_split_index(step);
+    return too_large && !r->keeps_steps && directory_find_step_split_point(step);
 }
 
-void directory_split_plan_step_in_two(struct run *r, size_t i)
+void directory_split_plan_step_in_two(struct directory_command *r, size_t i)
 {
-    struct step step = r->steps.items[i];
+    struct plan_step step = r->steps.items[i];
     if (r->steps.n == 1 && !step.changes[0]->ordered) {
         directory_fetch_schemas(r);
-        directory_warn_if_undo_breaks_schema(r);
+        directory_warn_if_rollback_violates_schema(r);
     }
     /* Put the changes in dependency order before splitting them. Their order did not matter as long
      * as they fitted into one transaction. */
     if (!step.changes[0]->ordered)
         find_order(r, step, false);
-    size_t cut = directory_find_plan_step_split_index(step);
+    size_t cut = directory_find_step_split_point(step);
     if (!cut)
         return;
     VEC_PUSH(&r->steps, &cli_heap, step);
     memmove(r->steps.items + i + 1, r->steps.items + i, (r->steps.n - 1 - i) * sizeof(step));
     r->steps.items[i].n = cut;
-    r->steps.items[i + 1] = (struct step){ step.changes + cut, step.n - cut };
+    r->steps.items[i + 1] = (struct plan_step){ step.changes + cut, step.n - cut };
 }

@@ -6,7 +6,7 @@
 
 /* Reports an error and returns true if the apply would delete the parent of the environment
  * `child`. With --force, it only warns and returns false. */
-static bool report_deleted_parent(struct run *r, const struct object *child)
+static bool report_deleted_parent(struct directory_command *r, const struct object *child)
 {
     struct span name = environment_parse_parent(child->value, r->arena);
     const struct object *parent = directory_objects_find(&r->current, KIND(ENVIRONMENT), name);
@@ -23,7 +23,7 @@ static bool report_deleted_parent(struct run *r, const struct object *child)
     return true;
 }
 
-int directory_refuse_deleting_parent_env(struct run *r)
+int directory_refuse_deleting_parent_env(struct directory_command *r)
 {
     size_t refused = 0;
     for (size_t i = 0; i < r->desired.n; i++)
@@ -38,7 +38,7 @@ int directory_refuse_deleting_parent_env(struct run *r)
     return refused ? EXIT_REFUSED : EXIT_DONE;
 }
 
-bool directory_new_env_has_children(struct run *r, const struct planned_change *c)
+bool directory_new_env_has_children(struct directory_command *r, const struct planned_change *c)
 {
     if (c->kind != KIND(ENVIRONMENT) || c->before)
         return false;
@@ -49,7 +49,7 @@ bool directory_new_env_has_children(struct run *r, const struct planned_change *
     return false;
 }
 
-static bool leaves_parent(struct run *r, struct step step)
+static bool leaves_parent(struct directory_command *r, struct plan_step step)
 {
     for (size_t i = 0; i < step.n; i++) {
         const struct planned_change *c = step.changes[i];
@@ -60,8 +60,8 @@ static bool leaves_parent(struct run *r, struct step step)
     return false;
 }
 
-void directory_collect_dependent_configs(struct run *r, struct step step, const struct jdoc *answer,
-                                         struct dependents *out)
+void directory_collect_dependent_configs(struct directory_command *r, struct plan_step step,
+                                         const struct jdoc *answer, struct dependents *out)
 {
     const struct jdoc *all = jdoc_get_typed(answer, "reaches", JDOC_ARRAY);
     if (!leaves_parent(r, step))
@@ -82,13 +82,13 @@ void directory_collect_dependent_configs(struct run *r, struct step step, const 
     }
 }
 
-static void simulate_all(struct state *s, bool applied)
+static void simulate_all(struct plan_simulation *s, bool applied)
 {
     for (size_t i = 0; i < s->run->changes.n; i++)
         plan_simulation_set_change_applied(s, s->run->changes.items[i], applied);
 }
 
-static bool is_unresolved(struct state *s, const struct value *v)
+static bool is_unresolved(struct plan_simulation *s, const struct value *v)
 {
     return v->kind == KIND(CONFIG) &&
            plan_simulation_evaluate_value(s, v).faults & (FAULT_REFERENCE | FAULT_CYCLE);
@@ -96,7 +96,8 @@ static bool is_unresolved(struct state *s, const struct value *v)
 
 /* Reports a config whose references break when an environment's parent changes. Returns true if the
  * apply must be refused. With --force, or if the breakage is `uncertain`, it only warns. */
-static bool report_unresolved(struct run *r, const struct value *v, bool uncertain, bool quiet)
+static bool report_unresolved(struct directory_command *r, const struct value *v, bool uncertain,
+                              bool quiet)
 {
     const char *text = arena_format(
         r->arena,
@@ -111,9 +112,9 @@ static bool report_unresolved(struct run *r, const struct value *v, bool uncerta
     return refuses;
 }
 
-int directory_validate_dependent_configs(struct run *r, const struct dependents *d)
+int directory_validate_dependent_configs(struct directory_command *r, const struct dependents *d)
 {
-    struct state s;
+    struct plan_simulation s;
     size_t refused = 0;
     if (!d->needed)
         return EXIT_DONE;

@@ -21,7 +21,7 @@ static bool is_like(const struct planned_change *a, const struct planned_change 
            span_equal(folder_of(a->name), folder_of(b->name));
 }
 
-static bool is_denied(struct run *r, const struct planned_change *c, const char *verb)
+static bool is_denied(struct directory_command *r, const struct planned_change *c, const char *verb)
 {
     struct span environment, key = directory_split_env_and_name(c->kind, c->name, &environment);
     const struct jdoc *answer;
@@ -38,7 +38,7 @@ static bool is_denied(struct run *r, const struct planned_change *c, const char 
            !span_is(jdoc_get_text(answer, "decided_by"), "guard");
 }
 
-void directory_warn_if_undo_lacks_permission(struct run *r)
+void directory_warn_if_rollback_lacks_permission(struct directory_command *r)
 {
     const struct planned_change *asked = NULL;
     if (r->steps.n < 2)

@@ -12,7 +12,7 @@
 
 /* ---- changes ---- */
 
-bool directory_objects_differ(const struct run *r, const struct object *stored,
+bool directory_objects_differ(const struct directory_command *r, const struct object *stored,
                               const struct object *desired)
 {
     if (desired)
@@ -21,7 +21,7 @@ bool directory_objects_differ(const struct run *r, const struct object *stored,
            !(stored->kind->permanent && span_is(stored->name, stored->kind->permanent));
 }
 
-static void add_change(struct run *r, struct object *before, struct object *after)
+static void add_change(struct directory_command *r, struct object *before, struct object *after)
 {
     const struct object *x = after ? after : before;
     if (!directory_objects_differ(r, before, after))
@@ -37,7 +37,7 @@ static void add_change(struct run *r, struct object *before, struct object *afte
     VEC_PUSH(&r->changes, &cli_heap, c);
 }
 
-void directory_compute_changes(struct run *r)
+void directory_compute_changes(struct directory_command *r)
 {
     for (size_t i = 0; i < r->desired.n; i++) {
         struct object *x = &r->desired.items[i];
@@ -59,7 +59,7 @@ void directory_compute_changes(struct run *r)
 /* Refuses a plan with deletions if the directory has an empty file or folder. It may be empty by
  * accident, such as a Git submodule that was not checked out or the output of a failed generator.
  * The objects that it should define must then not be deleted. */
-static int check_empty_path(struct run *r)
+static int check_empty_path(struct directory_command *r)
 {
     for (size_t i = 0; r->empty_path && i < r->changes.n; i++) {
         const struct planned_change *c = r->changes.items[i];
@@ -74,14 +74,15 @@ static int check_empty_path(struct run *r)
 
 /* Returns the value of a command line option. If the option was not given, returns the value that
  * the saved plan was made with, or NULL. */
-static const char *given_or_saved(struct run *r, const char *option, const char *field)
+static const char *given_or_saved(struct directory_command *r, const char *option,
+                                  const char *field)
 {
     const char *given = option_text(&r->options, option);
     const struct jdoc *saved = jdoc_get_typed(r->saved_plan, field, JDOC_STRING);
     return given || !saved ? given : arena_text(r->arena, saved->text);
 }
 
-static int read_change_log(struct run *r)
+static int read_change_log(struct directory_command *r)
 {
     const char *commit = given_or_saved(r, "commit", "commit");
     const char *text = given_or_saved(r, "change-log", "change_log");
@@ -98,7 +99,7 @@ static int read_change_log(struct run *r)
     return EXIT_DONE;
 }
 
-int directory_build_plan(struct run *r)
+int directory_build_plan(struct directory_command *r)
 {
     int status = read_change_log(r);
     if (status == EXIT_DONE)
@@ -123,14 +124,14 @@ int directory_build_plan(struct run *r)
     if (r->errors)
         return directory_exit_status_for_errors(r);
     directory_split_plan_into_steps(r);
-    directory_warn_if_undo_breaks_schema(r);
+    directory_warn_if_rollback_violates_schema(r);
     directory_check_count_and_nesting_limits(r);
     return directory_exit_status_for_errors(r);
 }
 
 /* ---- requests ---- */
 
-const char *directory_add_write_query_params(struct run *r, const char *path)
+const char *directory_add_write_query_params(struct directory_command *r, const char *path)
 {
     static const char *const options[] = { "confirm", "force", "now" };
     struct buf b;
@@ -142,7 +143,8 @@ const char *directory_add_write_query_params(struct run *r, const char *path)
     return arena_take_text(&r->scratch, &b);
 }
 
-static struct span encode_changes(struct run *r, struct step step, bool undo, struct span title)
+static struct span encode_changes(struct directory_command *r, struct plan_step step, bool undo,
+                                  struct span title)
 {
     struct span log = r->change_log;
     struct buf b;
@@ -166,12 +168,12 @@ static struct span encode_changes(struct run *r, struct step step, bool undo, st
     return arena_take(&r->scratch, &b);
 }
 
-struct span directory_build_txn_body(struct run *r, struct step step, bool undo)
+struct span directory_build_txn_body(struct directory_command *r, struct plan_step step, bool undo)
 {
     return encode_changes(r, step, undo, SPAN_NONE);
 }
 
-struct span directory_build_draft_body(struct run *r, struct step step)
+struct span directory_build_draft_body(struct directory_command *r, struct plan_step step)
 {
     const char *first =
         directory_object_label(step.changes[0]->kind, step.changes[0]->name, &r->scratch);
@@ -183,7 +185,7 @@ struct span directory_build_draft_body(struct run *r, struct step step)
     return encode_changes(r, step, false, utf8_truncate(title, DRAFT_TITLE_MAX));
 }
 
-void directory_explain_quota_error(struct run *r, struct step step)
+void directory_explain_quota_error(struct directory_command *r, struct plan_step step)
 {
     const struct planned_change *first = step.changes[0];
     if (!span_is(r->error_code, "quota_exceeded"))
@@ -212,7 +214,7 @@ static int compare_reach(const struct reach *a, const struct reach *b)
 
 /* Adds an affected environment and its guard to `list`, which stays sorted and free of
  * duplicates. */
-static void add_reach(struct run *r, struct reaches *list, struct reach x)
+static void add_reach(struct directory_command *r, struct reaches *list, struct reach x)
 {
     size_t at = list->n;
     while (at && compare_reach(&list->items[at - 1], &x) > 0)
@@ -232,7 +234,8 @@ static void add_reach(struct run *r, struct reaches *list, struct reach x)
     list->items[at] = x;
 }
 
-static void read_reaches(struct run *r, const struct jdoc *answer, struct reaches *out)
+static void read_reaches(struct directory_command *r, const struct jdoc *answer,
+                         struct reaches *out)
 {
     const struct jdoc *all = jdoc_get_typed(answer, "reaches", JDOC_ARRAY);
     for (uint32_t i = 0; all && i < all->n; i++) {
@@ -252,17 +255,17 @@ static void read_reaches(struct run *r, const struct jdoc *answer, struct reache
 /* ---- the server's checks ---- */
 
 struct checker {
-    struct run *run;
+    struct directory_command *run;
     bool as_draft;
     size_t deleting_steps;
     struct reaches deleted; /* the environments and guards that the plan's deletions affect */
     struct dependents dependents;
 };
 
-static int dry_run(const struct checker *k, struct step step, const char *more,
+static int dry_run(const struct checker *k, struct plan_step step, const char *more,
                    const struct jdoc **answer)
 {
-    struct run *r = k->run;
+    struct directory_command *r = k->run;
     const char *path =
         arena_format(&r->scratch, "/v1/txn?dry_run=%s%s", k->as_draft ? "draft" : "true", more);
     return directory_send_request(r, "POST", directory_add_write_query_params(r, path),
@@ -271,7 +274,7 @@ static int dry_run(const struct checker *k, struct step step, const char *more,
 
 /* True if the server may have refused the last dry run only because the plan's earlier steps have
  * not been applied yet. */
-static bool may_need_earlier_steps(const struct run *r)
+static bool may_need_earlier_steps(const struct directory_command *r)
 {
     return span_is(r->error_code, "referred") || span_is(r->error_code, "cycle") ||
            r->http_status == 422;
@@ -283,11 +286,11 @@ static bool may_need_earlier_steps(const struct run *r)
  *
  * Deletions are sent with force=true. Otherwise references to the deleted configs would fail the
  * request before the guards are checked. */
-static int dry_run_independent(const struct checker *k, struct step step, bool strictly,
+static int dry_run_independent(const struct checker *k, struct plan_step step, bool strictly,
                                const struct jdoc **answer)
 {
     struct planned_change *kept[CHANGES_MAX];
-    struct step rest = { kept, 0 };
+    struct plan_step rest = { kept, 0 };
     size_t deletions = 0;
     for (size_t i = 0; i < step.n; i++) {
         struct planned_change *c = step.changes[i];
@@ -313,9 +316,9 @@ static bool needs_approvals(const struct reaches *list)
 
 /* Reports the guard violations in a failed dry run. Its other errors are ignored, because they may
  * go away once earlier steps are applied. */
-static int check_guards(const struct checker *k, struct step step, const struct jdoc *refusal)
+static int check_guards(const struct checker *k, struct plan_step step, const struct jdoc *refusal)
 {
-    struct run *r = k->run;
+    struct directory_command *r = k->run;
     const struct jdoc *errors = jdoc_get_typed(refusal, "errors", JDOC_ARRAY), *guarded = NULL;
     struct reaches reached = { 0 };
     read_reaches(r, refusal, &reached);
@@ -341,8 +344,8 @@ static int check_guards(const struct checker *k, struct step step, const struct 
      * the guards. Dry-run each half of the step then, which gives fewer errors per request. */
     if (!has_guards || !jdoc_get_bool(refusal, "more") || step.n < 2)
         return EXIT_DONE;
-    const struct step halves[] = { { step.changes, step.n / 2 },
-                                   { step.changes + step.n / 2, step.n - step.n / 2 } };
+    const struct plan_step halves[] = { { step.changes, step.n / 2 },
+                                        { step.changes + step.n / 2, step.n - step.n / 2 } };
     int status = EXIT_DONE;
     for (size_t i = 0; status == EXIT_DONE && i < 2; i++) {
         status = dry_run(k, halves[i], "", &refusal);
@@ -356,9 +359,9 @@ static int check_guards(const struct checker *k, struct step step, const struct 
     return status;
 }
 
-static int check_transaction(struct checker *k, struct step step, bool is_first)
+static int check_transaction(struct checker *k, struct plan_step step, bool is_first)
 {
-    struct run *r = k->run;
+    struct directory_command *r = k->run;
     const struct jdoc *answer;
     bool deletes = false;
     int status = dry_run(k, step, "", &answer);
@@ -392,7 +395,7 @@ static int check_transaction(struct checker *k, struct step step, bool is_first)
 /* Dry-runs step i, and keeps splitting it while the server refuses it as too large. */
 static int check_and_split(struct checker *k, size_t i)
 {
-    struct run *r = k->run;
+    struct directory_command *r = k->run;
     const size_t unchecked = r->unchecked, deleting_steps = k->deleting_steps;
     for (;;) {
         int status = check_transaction(k, r->steps.items[i], i == 0);
@@ -404,7 +407,7 @@ static int check_and_split(struct checker *k, size_t i)
     }
 }
 
-static int check_write(struct run *r, const struct planned_change *c)
+static int check_write(struct directory_command *r, const struct planned_change *c)
 {
     const struct jdoc *answer;
     const char *prefix = c->kind->dry_run_prefix;
@@ -423,7 +426,7 @@ static int check_write(struct run *r, const struct planned_change *c)
     if (status == EXIT_REFUSED && (r->http_status != 403 || is_apply))
         cli_error(status, "%s is refused:", directory_object_label(c->kind, c->name, &r->scratch));
     if (status == EXIT_DONE && c->kind == KIND(SCHEMA) && c->after)
-        directory_warn_if_values_break_schema(r, c->after, jdoc_get(answer, "values"));
+        directory_warn_if_configs_violate_schema(r, c->after, jdoc_get(answer, "values"));
     return status;
 }
 
@@ -432,7 +435,7 @@ static int check_write(struct run *r, const struct planned_change *c)
  * separately, so several steps together could exceed it. */
 static int check_deletion_limits(const struct checker *k)
 {
-    struct run *r = k->run;
+    struct directory_command *r = k->run;
     if (r->steps.n < 2 || option_flag(&r->options, "confirm"))
         return EXIT_DONE;
     for (size_t i = 0; i < k->deleted.n; i++) {
@@ -464,7 +467,7 @@ static int check_deletion_limits(const struct checker *k)
 
 /* Refuses to delete a role that a user has. The deletion would revoke it from that user, which an
  * undo could not restore. */
-static int check_deleted_roles(struct run *r)
+static int check_deleted_roles(struct directory_command *r)
 {
     const struct jdoc *answer;
     bool deletes = false;
@@ -490,7 +493,7 @@ static int check_deleted_roles(struct run *r)
     return status;
 }
 
-int directory_dry_run_plan_steps(struct run *r, bool as_draft)
+int directory_dry_run_plan_steps(struct directory_command *r, bool as_draft)
 {
     struct checker k = { .run = r, .as_draft = as_draft };
     int status = directory_refuse_deleting_parent_env(r);
@@ -517,9 +520,9 @@ int directory_dry_run_plan_steps(struct run *r, bool as_draft)
     if (status == EXIT_DONE)
         status = check_deleted_roles(r);
     if (status == EXIT_DONE)
-        directory_warn_if_undo_lacks_permission(r);
+        directory_warn_if_rollback_lacks_permission(r);
     if (status == EXIT_DONE)
-        directory_warn_if_undo_too_large(r);
+        directory_warn_if_rollback_exceeds_size_limit(r);
     VEC_CLOSE(&k.deleted, &cli_heap);
     VEC_CLOSE(&k.dependents.configs, &cli_heap);
     return status;
@@ -527,14 +530,14 @@ int directory_dry_run_plan_steps(struct run *r, bool as_draft)
 
 /* Finds the environments that each change affects, with one dry run per change. The server reports
  * them only for a whole transaction. */
-static void find_reach_of_each(struct run *r)
+static void find_reach_of_each(struct directory_command *r)
 {
     const struct checker k = { .run = r, .as_draft = true };
     for (size_t i = 0; r->client && r->changes.n <= CHANGES_MAX && i < r->changes.n; i++) {
         const struct jdoc *answer;
         if (!r->changes.items[i]->kind->txn_kind)
             continue;
-        (void)dry_run(&k, (struct step){ &r->changes.items[i], 1 }, "&force=true&confirm=true",
+        (void)dry_run(&k, (struct plan_step){ &r->changes.items[i], 1 }, "&force=true&confirm=true",
                       &answer);
         read_reaches(r, answer, &r->changes.items[i]->reaches);
     }
@@ -542,12 +545,12 @@ static void find_reach_of_each(struct run *r)
 
 /* ---- drafts and rollouts ---- */
 
-const char *directory_explain_why_draft_is_impossible(struct run *r, bool rollout)
+const char *directory_validate_plan_as_draft(struct directory_command *r, bool as_rollout)
 {
-    const char *proposal = rollout ? "rollout" : "draft";
+    const char *proposal = as_rollout ? "rollout" : "draft";
     for (size_t i = 0; i < r->changes.n; i++) {
         const struct planned_change *c = r->changes.items[i];
-        if (!c->kind->txn_kind || (rollout && !c->kind->rolls_out))
+        if (!c->kind->txn_kind || (as_rollout && !c->kind->rolls_out))
             return arena_format(r->arena, "a %s cannot change %s, such as %s", proposal,
                                 c->kind->section,
                                 directory_object_label(c->kind, c->name, r->arena));
@@ -560,13 +563,13 @@ const char *directory_explain_why_draft_is_impossible(struct run *r, bool rollou
                         r->changes.n, proposal);
 }
 
-const char *directory_advise_if_draft_impossible(struct run *r, bool rollout)
+const char *directory_explain_draft_error_with_hint(struct directory_command *r, bool as_rollout)
 {
-    const char *obstacle = directory_explain_why_draft_is_impossible(r, rollout);
+    const char *obstacle = directory_validate_plan_as_draft(r, as_rollout);
     const struct jdoc *answer;
     if (obstacle)
         return arena_format(r->arena, "%s: split the change into separate applies", obstacle);
-    if (!rollout)
+    if (!as_rollout)
         return NULL;
     int status = directory_send_request(
         r, "POST", directory_add_write_query_params(r, "/v1/rollouts?dry_run=true"),
@@ -582,7 +585,7 @@ const char *directory_advise_if_draft_impossible(struct run *r, bool rollout)
 
 /* True if applying the plan directly, without a draft, would be refused because a guard requires
  * approvals. Warnings from this extra dry run are discarded. */
-static bool lacks_approvals(struct run *r)
+static bool lacks_approvals(struct directory_command *r)
 {
     const size_t unchecked = r->unchecked, warnings = r->warnings.n;
     bool hushed = cli_mute_errors(true);
@@ -596,7 +599,7 @@ static bool lacks_approvals(struct run *r)
 /* Sets r->advice. Fails if a guard requires a draft and the changes cannot form one, because they
  * can then never be applied. A required rollout does not cause a failure, because --now bypasses
  * it. */
-static int advise(struct run *r)
+static int advise(struct directory_command *r)
 {
     const struct checker plain = { .run = r };
     const struct jdoc *answer;
@@ -612,7 +615,7 @@ static int advise(struct run *r)
         (r->steps.n == 1 && dry_run(&plain, r->steps.items[0], "", &answer) == EXIT_DONE))
         return EXIT_DONE;
     const char *demand = draft ? "A guard asks for approvals" : "A guard requires a rollout";
-    const char *obstacle = directory_advise_if_draft_impossible(r, !draft);
+    const char *obstacle = directory_explain_draft_error_with_hint(r, !draft);
     if (draft && obstacle && lacks_approvals(r))
         return cli_error(EXIT_REFUSED, "a guard asks for approvals, but %s", obstacle);
     r->advice = obstacle ? arena_format(r->arena, "%s, but %s", demand, obstacle)
@@ -644,7 +647,7 @@ struct span directory_hash_objects(const struct directory_objects *list, struct 
     return span_of(hex, 2 * sizeof(digest));
 }
 
-static int write_plan(struct run *r, bool valid, const char *file)
+static int write_plan(struct directory_command *r, bool valid, const char *file)
 {
     struct buf b;
     struct jsonw w = { &b, false };
@@ -666,7 +669,7 @@ static int write_plan(struct run *r, bool valid, const char *file)
 
 /* ---- the commands ---- */
 
-static int plan(struct run *r)
+static int plan(struct directory_command *r)
 {
     const struct options *o = &r->options;
     if (o->json && option_flag(o, "markdown"))
@@ -707,7 +710,7 @@ static int plan(struct run *r)
 
 int directory_plan(const struct options *o, struct arena *arena)
 {
-    struct run r;
+    struct directory_command r;
     directory_init_command_state(&r, o, arena);
     int status = plan(&r);
     directory_free_command_state(&r);
@@ -716,7 +719,7 @@ int directory_plan(const struct options *o, struct arena *arena)
 
 int directory_validate(const struct options *o, struct arena *arena)
 {
-    struct run r;
+    struct directory_command r;
     struct buf messages;
     directory_init_command_state(&r, o, arena);
     buf_open(&messages, &cli_heap);

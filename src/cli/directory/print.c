@@ -92,7 +92,8 @@ static void write_reaches(const struct reaches *list, const char *start, struct 
     }
 }
 
-static void write_change(struct run *r, const struct planned_change *c, struct buf *out)
+static void write_change(struct directory_command *r, const struct planned_change *c,
+                         struct buf *out)
 {
     struct arena *arena = &r->scratch;
     arena_reset(arena);
@@ -111,7 +112,7 @@ struct totals {
     size_t added, changed, deleted;
 };
 
-static struct totals count(const struct run *r)
+static struct totals count(const struct directory_command *r)
 {
     struct totals t = { 0 };
     for (size_t i = 0; i < r->changes.n; i++) {
@@ -135,7 +136,8 @@ const char *directory_describe_active_rollout(const struct object_in_rollout *x,
 }
 
 /* Writes the plan's summary, one sentence per line. Each line begins with `start`. */
-static void write_summary(struct run *r, bool valid, const char *start, struct buf *out)
+static void write_summary(struct directory_command *r, bool valid, const char *start,
+                          struct buf *out)
 {
     struct totals t = count(r);
     for (size_t i = 0; i < r->rolling.n && i < DIRECTORY_ERRORS_MAX; i++)
@@ -187,7 +189,7 @@ static void print_colored(struct span text)
     }
 }
 
-void directory_print_plan_text(struct run *r, bool valid)
+void directory_print_plan_text(struct directory_command *r, bool valid)
 {
     struct buf b;
     buf_open(&b, &cli_heap);
@@ -203,7 +205,7 @@ void directory_print_plan_text(struct run *r, bool valid)
     buf_close(&b);
 }
 
-static void write_markdown_errors(const struct run *r, struct buf *out)
+static void write_markdown_errors(const struct directory_command *r, struct buf *out)
 {
     buf_text(out, "\n```\n");
     write_lines(' ', r->messages, SIZE_MAX, out);
@@ -212,7 +214,7 @@ static void write_markdown_errors(const struct run *r, struct buf *out)
 
 /* Prints the plan as Markdown, with the changes in a code block. A name or value cannot end that
  * block early, because any line that starts with a backtick is indented by at least four spaces. */
-void directory_print_plan_markdown(struct run *r, bool valid)
+void directory_print_plan_markdown(struct directory_command *r, bool valid)
 {
     struct buf b;
     size_t omitted = 0;
@@ -288,7 +290,7 @@ static void put_errors(struct jsonw *w, struct span text)
     jsonw_array_end(w);
 }
 
-void directory_print_errors(struct run *r)
+void directory_print_errors(struct directory_command *r)
 {
     struct buf b;
     struct jsonw w = { &b, false };
@@ -307,7 +309,7 @@ void directory_print_errors(struct run *r)
     buf_close(&b);
 }
 
-void directory_write_plan_json(struct run *r, bool valid, struct jsonw *w)
+void directory_write_plan_json(struct directory_command *r, bool valid, struct jsonw *w)
 {
     struct totals t = count(r);
     jsonw_put_bool(w, "valid", valid);

@@ -17,7 +17,7 @@ static int64_t stored_bytes(const struct object *x, struct span key, struct aren
 
 /* Returns how many keys and bytes a step adds under a prefix. Change log messages are not
  * counted. */
-static struct usage find_growth(struct step step, struct span prefix, struct arena *arena)
+static struct usage find_growth(struct plan_step step, struct span prefix, struct arena *arena)
 {
     struct usage u = { 0 };
     arena_reset(arena);
@@ -35,7 +35,7 @@ static struct usage find_growth(struct step step, struct span prefix, struct are
 
 /* Checks that every step of the plan fits into one quota. As on the server, a step that does not
  * increase the usage is accepted even above the limit. */
-static int check_quota(struct run *r, const struct jdoc *quota, struct arena *arena)
+static int check_quota(struct directory_command *r, const struct jdoc *quota, struct arena *arena)
 {
     static const char *const units[] = { "keys", "bytes" }, *const limits[] = { "max_keys",
                                                                                 "max_bytes" };
@@ -66,7 +66,7 @@ static int check_quota(struct run *r, const struct jdoc *quota, struct arena *ar
     return EXIT_DONE;
 }
 
-int directory_check_quotas(struct run *r)
+int directory_check_quotas(struct directory_command *r)
 {
     const struct jdoc *answer;
     struct arena arena;
@@ -96,8 +96,8 @@ int directory_check_quotas(struct run *r)
 
 /* Returns a change to a config that the guard covers and whose old value is larger than `max`
  * bytes, or NULL. An undo could not restore that value. */
-static const struct planned_change *find_oversized(struct run *r, const struct reach *x,
-                                                   int64_t max)
+static const struct planned_change *find_oversized(struct directory_command *r,
+                                                   const struct reach *x, int64_t max)
 {
     size_t n = r->changes.n - r->steps.items[r->steps.n - 1].n;
     for (size_t i = 0; i < n; i++) {
@@ -105,14 +105,14 @@ static const struct planned_change *find_oversized(struct run *r, const struct r
         struct span environment, key = directory_split_env_and_name(c->kind, c->name, &environment);
         arena_reset(&r->scratch);
         if (c->kind == KIND(CONFIG) && span_equal(environment, x->environment) &&
-            span_starts(key, x->guard) && directory_key_prefix_can_have_schema(key, x->guard.len) &&
+            span_starts(key, x->guard) && directory_key_prefix_is_schema_name(key, x->guard.len) &&
             stored_bytes(c->before, SPAN_NONE, &r->scratch) > max)
             return c;
     }
     return NULL;
 }
 
-void directory_warn_if_undo_too_large(struct run *r)
+void directory_warn_if_rollback_exceeds_size_limit(struct directory_command *r)
 {
     for (size_t i = 0; r->steps.n > 1 && i < r->reaches.n; i++) {
         const struct reach *x = &r->reaches.items[i];

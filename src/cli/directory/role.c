@@ -186,13 +186,13 @@ static void locate_defect(const struct jdoc *role, struct arena *arena,
 }
 
 struct span directory_normalize_role(const struct jdoc *value, struct arena *arena,
-                                     struct directory_error *defect)
+                                     struct directory_error *error)
 {
     if (value->type == JDOC_NULL)
         return SPAN("{}");
-    const struct auth_goal *goal = expand(jdoc_serialize(value, arena), arena, defect);
+    const struct auth_goal *goal = expand(jdoc_serialize(value, arena), arena, error);
     if (!goal || jdoc_get(value, "name")) {
-        locate_defect(value, arena, defect);
+        locate_defect(value, arena, error);
         return SPAN_NONE;
     }
     struct permissions *all = ARENA_NEW(arena, struct permissions);

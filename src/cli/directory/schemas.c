@@ -26,33 +26,33 @@ struct directory_error directory_find_schema_violation(struct object *schema,
                                      first.pointer };
 }
 
-bool directory_key_prefix_can_have_schema(struct span key, size_t len)
+bool directory_key_prefix_is_schema_name(struct span key, size_t len)
 {
     return !len || len == key.len || key.data[len - 1] == '/';
 }
 
-void directory_fetch_schemas(struct run *r)
+void directory_fetch_schemas(struct directory_command *r)
 {
     /* Print no errors, because the caller may lack permission to read schemas. */
     bool hushed = cli_mute_errors(true);
-    (void)directory_fetch_stored_objects(r, (struct selection){ KIND(SCHEMA), SPAN_NONE, true },
-                                         &r->schemas);
+    (void)directory_fetch_stored_objects(
+        r, (struct object_selector){ KIND(SCHEMA), SPAN_NONE, true }, &r->schemas);
     cli_mute_errors(hushed);
     directory_objects_sort(&r->schemas);
 }
 
-uint32_t directory_get_mask_of_violated_schemas(struct run *r, struct span key,
-                                                const struct kv_put *config, bool after,
-                                                struct arena *arena)
+uint32_t directory_find_violated_schemas(struct directory_command *r, struct span key,
+                                         const struct kv_put *config, bool after_apply,
+                                         struct arena *arena)
 {
     uint32_t all = 0, bit = 1;
     for (size_t len = 0; len <= key.len; len++) {
-        if (!directory_key_prefix_can_have_schema(key, len))
+        if (!directory_key_prefix_is_schema_name(key, len))
             continue;
         struct span name = span_of(key.data, len);
         struct object *schema =
-            after ? directory_objects_find(&r->desired, KIND(SCHEMA), name) : NULL;
-        if (!schema && !(after && directory_manages_object(r, KIND(SCHEMA), name)))
+            after_apply ? directory_objects_find(&r->desired, KIND(SCHEMA), name) : NULL;
+        if (!schema && !(after_apply && directory_manages_object(r, KIND(SCHEMA), name)))
             schema = directory_objects_find(&r->schemas, KIND(SCHEMA), name);
         if (schema && directory_find_schema_violation(schema, config, arena).message)
             all |= bit;
@@ -65,17 +65,17 @@ uint32_t directory_get_mask_of_violated_schemas(struct run *r, struct span key,
 
 /* True if an undo could restore this old value. It is checked against the cluster's old schemas,
  * because an undo restores those first. */
-static bool can_restore(struct run *r, const struct object *x)
+static bool can_restore(struct directory_command *r, const struct object *x)
 {
     struct span environment, key = directory_split_env_and_name(x->kind, x->name, &environment);
     struct kv_put config;
     arena_reset(&r->scratch);
     return !directory_encode_config(x, &r->scratch, &config) ||
            resolve_has_references(config.value) ||
-           !directory_get_mask_of_violated_schemas(r, key, &config, false, &r->scratch);
+           !directory_find_violated_schemas(r, key, &config, false, &r->scratch);
 }
 
-void directory_warn_if_undo_breaks_schema(struct run *r)
+void directory_warn_if_rollback_violates_schema(struct directory_command *r)
 {
     const struct planned_change *example = NULL;
     size_t n = 0;
@@ -95,7 +95,7 @@ void directory_warn_if_undo_breaks_schema(struct run *r)
 /* ---- stored values under a new schema ---- */
 
 /* True if the apply leaves this config alone, because the directory neither defines nor owns it. */
-static bool stays_as_stored(const struct run *r, const struct object *x)
+static bool stays_as_stored(const struct directory_command *r, const struct object *x)
 {
     return !directory_objects_find(&r->desired, x->kind, x->name) &&
            !directory_manages_object(r, x->kind, x->name);
@@ -103,7 +103,7 @@ static bool stays_as_stored(const struct run *r, const struct object *x)
 
 /* Reads the stored configs that a schema covers. Returns false if some could not be read. If the
  * caller cannot list environments, only those named in the schema's dry run (`survey`) are read. */
-static bool read_covered(struct run *r, struct span name, const struct jdoc *survey,
+static bool read_covered(struct directory_command *r, struct span name, const struct jdoc *survey,
                          struct directory_objects *out)
 {
     const struct jdoc *errors = jdoc_get_typed(survey, "errors", JDOC_ARRAY);
@@ -118,7 +118,7 @@ static bool read_covered(struct run *r, struct span name, const struct jdoc *sur
     const struct directory_objects *environments = complete ? &r->environments : &named;
     bool hushed = cli_mute_errors(true);
     for (size_t i = 0; i < environments->n; i++) {
-        const struct selection s = {
+        const struct object_selector s = {
             KIND(CONFIG), ARENA_JOIN(r->arena, environments->items[i].name, SPAN("/"), name),
             !name.len || name.data[name.len - 1] == '/'
         };
@@ -129,15 +129,15 @@ static bool read_covered(struct run *r, struct span name, const struct jdoc *sur
     return complete;
 }
 
-void directory_warn_if_values_break_schema(struct run *r, struct object *schema,
-                                           const struct jdoc *survey)
+void directory_warn_if_configs_violate_schema(struct directory_command *r, struct object *schema,
+                                              const struct jdoc *dry_run_result)
 {
     struct directory_objects stored = { 0 };
     struct span example = SPAN_NONE;
     size_t n = 0;
-    if (jdoc_get_bool(survey, "complete") && !jdoc_get_uint(survey, "broken", 0))
+    if (jdoc_get_bool(dry_run_result, "complete") && !jdoc_get_uint(dry_run_result, "broken", 0))
         return;
-    bool complete = read_covered(r, schema->name, survey, &stored);
+    bool complete = read_covered(r, schema->name, dry_run_result, &stored);
     for (size_t i = 0; i < stored.n; i++) {
         struct kv_put config;
         arena_reset(&r->scratch);

@@ -9,7 +9,7 @@
 /* ---- objects ---- */
 
 /* Writes or deletes the key in the simulated store, unless it already has that state. */
-static void store(struct state *s, struct kv_put put, bool exists)
+static void store(struct plan_simulation *s, struct kv_put put, bool exists)
 {
     const struct kv_version *old = kv_get(s->kv, put.key, 0);
     const struct kv_change *changes;
@@ -26,7 +26,8 @@ static void store(struct state *s, struct kv_put put, bool exists)
     kv_end(s->kv, &changes, &n);
 }
 
-static void store_json(struct state *s, const struct kind *kind, struct span name, struct span json)
+static void store_json(struct plan_simulation *s, const struct object_kind *kind, struct span name,
+                       struct span json)
 {
     struct span key = ARENA_JOIN(&s->scratch, span_text(kind->stored), name);
     store(s, (struct kv_put){ .key = key, .value = json, .type = KV_JSON }, json.len > 0);
@@ -37,14 +38,14 @@ static struct span value_of(const struct object *x)
     return x ? x->value : SPAN_NONE;
 }
 
-static const struct object *find_described(const struct run *r, const struct kind *kind,
-                                           struct span name)
+static const struct object *find_described(const struct directory_command *r,
+                                           const struct object_kind *kind, struct span name)
 {
     const struct object *x = directory_objects_find(&r->desired, kind, name);
     return x ? x : directory_objects_find(&r->current, kind, name);
 }
 
-static void consult(struct state *s, struct planned_change *c)
+static void consult(struct plan_simulation *s, struct planned_change *c)
 {
     if (c)
         VEC_PUSH(&s->consulted, &cli_heap, c);
@@ -52,8 +53,8 @@ static void consult(struct state *s, struct planned_change *c)
 
 /* Returns an object's value in the simulated state, or an empty span if it does not exist. An
  * object outside the directory is found only if may_read is set. */
-static struct span find_value(struct state *s, const struct kind *kind, struct span name,
-                              bool may_read)
+static struct span find_value(struct plan_simulation *s, const struct object_kind *kind,
+                              struct span name, bool may_read)
 {
     const struct object *x = find_described(s->run, kind, name);
     if (x && x->change) {
@@ -69,7 +70,7 @@ static struct span find_value(struct state *s, const struct kind *kind, struct s
 
 /* Parses JSON, and caches the result by the text's address. That is safe because the texts of
  * objects never move. */
-static const struct jdoc *parse(struct state *s, struct span json)
+static const struct jdoc *parse(struct plan_simulation *s, struct span json)
 {
     const struct jdoc *tree = json.len ? map_get(&s->parsed, (uintptr_t)json.data) : NULL;
     if (!tree && (tree = directory_parse_json(json, &s->arena)) != NULL)
@@ -79,9 +80,9 @@ static const struct jdoc *parse(struct state *s, struct span json)
 
 /* ---- environments ---- */
 
-static struct environment_node *find_environment(struct state *s, struct span name)
+static struct environment_node *find_environment(struct plan_simulation *s, struct span name)
 {
-    struct run *r = s->run;
+    struct directory_command *r = s->run;
     for (size_t i = s->environments.n; i-- > 0;)
         if (span_equal(s->environments.items[i]->name, name))
             return s->environments.items[i];
@@ -104,7 +105,8 @@ static struct environment_node *find_environment(struct state *s, struct span na
     return e;
 }
 
-static struct environment_node *parent_of(struct state *s, const struct environment_node *e)
+static struct environment_node *parent_of(struct plan_simulation *s,
+                                          const struct environment_node *e)
 {
     if (e->parents[0] != e->parents[1])
         consult(s, e->change);
@@ -121,13 +123,14 @@ static void add_heir(struct environment_node *e, struct environment_node *heir)
     add_heir(e->parents[1], heir);
 }
 
-static struct span name_in(struct state *s, const struct environment_node *e, struct span key)
+static struct span name_in(struct plan_simulation *s, const struct environment_node *e,
+                           struct span key)
 {
     return ARENA_JOIN(&s->scratch, e->name, SPAN("/"), key);
 }
 
 /* Returns the config or flag that the environment has or inherits. */
-static struct span find_inherited(struct state *s, const struct value *v, bool may_read)
+static struct span find_inherited(struct plan_simulation *s, const struct value *v, bool may_read)
 {
     const struct environment_node *e = v->environment;
     for (int i = 0; e && i < ENVIRONMENT_LEVELS_MAX; i++, e = parent_of(s, e)) {
@@ -138,7 +141,7 @@ static struct span find_inherited(struct state *s, const struct value *v, bool m
     return SPAN_NONE;
 }
 
-static bool exists_at_end(struct state *s, const struct value *v)
+static bool exists_at_end(struct plan_simulation *s, const struct value *v)
 {
     const struct environment_node *e = v->environment;
     for (int i = 0; e && i < ENVIRONMENT_LEVELS_MAX; i++, e = e->parents[1])
@@ -151,7 +154,7 @@ static bool exists_at_end(struct state *s, const struct value *v)
 
 static void on_lookup(void *context, struct span key)
 {
-    struct state *s = context;
+    struct plan_simulation *s = context;
     struct span environment, name = span_from(key, strlen(DIRECTORY_CONFIG_KEYS));
     const struct object x = { .name = name, .value = find_value(s, KIND(CONFIG), name, true) };
     struct kv_put config;
@@ -162,14 +165,14 @@ static void on_lookup(void *context, struct span key)
         (void)parent_of(s, find_environment(s, environment));
 }
 
-static uint64_t evaluate_config(struct state *s, const struct value *v, struct span value)
+static uint64_t evaluate_config(struct plan_simulation *s, const struct value *v, struct span value)
 {
     const struct object x = { .name = name_in(s, v->environment, v->key), .value = value };
-    struct resolving r = { .world = &directory_resolver,
-                           .kv = s->kv,
-                           .arena = &s->scratch,
-                           .on_lookup = on_lookup,
-                           .on_lookup_context = s };
+    struct resolve_context r = { .world = &directory_resolver,
+                                 .kv = s->kv,
+                                 .arena = &s->scratch,
+                                 .on_lookup = on_lookup,
+                                 .on_lookup_context = s };
     struct kv_put c;
     enum err e = ERR_OK;
     if (!directory_encode_config(&x, &s->scratch, &c))
@@ -179,17 +182,17 @@ static uint64_t evaluate_config(struct state *s, const struct value *v, struct s
     if (e != ERR_OK)
         return e == ERR_CYCLE ? FAULT_CYCLE : FAULT_REFERENCE;
     return FAULT_SCHEMA *
-           (uint64_t)directory_get_mask_of_violated_schemas(s->run, v->key, &c, true, &s->scratch);
+           (uint64_t)directory_find_violated_schemas(s->run, v->key, &c, true, &s->scratch);
 }
 
 /* ---- flags and shared rules ---- */
 
-static const struct jdoc *rules_in(struct state *s, struct span json)
+static const struct jdoc *rules_in(struct plan_simulation *s, struct span json)
 {
     return jdoc_get_typed(parse(s, json), "$evaluators", JDOC_OBJECT);
 }
 
-static const struct jdoc *find_rule(struct state *s, const struct environment_node *e,
+static const struct jdoc *find_rule(struct plan_simulation *s, const struct environment_node *e,
                                     struct span name)
 {
     for (int i = 0; e && i < ENVIRONMENT_LEVELS_MAX; i++, e = parent_of(s, e)) {
@@ -203,7 +206,7 @@ static const struct jdoc *find_rule(struct state *s, const struct environment_no
     return NULL;
 }
 
-static uint64_t evaluate_rule(struct state *s, const struct environment_node *e,
+static uint64_t evaluate_rule(struct plan_simulation *s, const struct environment_node *e,
                               const struct jdoc *rule, int depth)
 {
     bool is_operation = jdoc_is(rule, JDOC_OBJECT) && rule->n == 1;
@@ -222,7 +225,7 @@ static uint64_t evaluate_rule(struct state *s, const struct environment_node *e,
 
 /* Validates a flag's prerequisites and returns FAULT_ bits. Indirect prerequisites are checked only
  * for cycles; their other errors do not count against this flag. */
-static uint64_t evaluate_prerequisites(struct state *s, struct environment_node *e,
+static uint64_t evaluate_prerequisites(struct plan_simulation *s, struct environment_node *e,
                                        const struct jdoc *flag, int depth)
 {
     const struct jdoc *list = jdoc_get_typed(flag, "prerequisites", JDOC_ARRAY);
@@ -245,7 +248,8 @@ static bool contains(struct span text, const char *word)
     return text.len && memmem(text.data, text.len, word, strlen(word));
 }
 
-static uint64_t evaluate_flag(struct state *s, const struct value *v, struct span definition)
+static uint64_t evaluate_flag(struct plan_simulation *s, const struct value *v,
+                              struct span definition)
 {
     const struct jdoc *flag = parse(s, definition);
     uint64_t faults = evaluate_rule(s, v->environment, jdoc_get(flag, "targeting"), 0);
@@ -257,7 +261,7 @@ static uint64_t evaluate_flag(struct state *s, const struct value *v, struct spa
 
 /* ---- any value ---- */
 
-static uint64_t evaluate_ancestry(struct state *s, const struct environment_node *e)
+static uint64_t evaluate_ancestry(struct plan_simulation *s, const struct environment_node *e)
 {
     const struct environment_node *parent = parent_of(s, e);
     bool deletes_parent = parent && parent->change && !parent->change->after;
@@ -268,7 +272,7 @@ static uint64_t evaluate_ancestry(struct state *s, const struct environment_node
     return e ? FAULT_CYCLE : deletes_parent && parent->change->simulated ? FAULT_REFERENCE : 0;
 }
 
-static uint64_t evaluate(struct state *s, const struct value *v)
+static uint64_t evaluate(struct plan_simulation *s, const struct value *v)
 {
     const struct environment_node *e = v->environment;
     if (v->kind == KIND(ENVIRONMENT))
@@ -285,7 +289,7 @@ static uint64_t evaluate(struct state *s, const struct value *v)
     return v->kind == KIND(CONFIG) ? evaluate_config(s, v, value) : evaluate_flag(s, v, value);
 }
 
-struct evaluation plan_simulation_evaluate_value(struct state *s, const struct value *v)
+struct evaluation plan_simulation_evaluate_value(struct plan_simulation *s, const struct value *v)
 {
     arena_reset(&s->scratch);
     s->result = (struct evaluation){ 0 };
@@ -296,7 +300,8 @@ struct evaluation plan_simulation_evaluate_value(struct state *s, const struct v
     return s->result;
 }
 
-void plan_simulation_set_change_applied(struct state *s, struct planned_change *c, bool applied)
+void plan_simulation_set_change_applied(struct plan_simulation *s, struct planned_change *c,
+                                        bool applied)
 {
     c->simulated = applied;
     if (c->kind == KIND(ENVIRONMENT))
@@ -307,17 +312,17 @@ void plan_simulation_set_change_applied(struct state *s, struct planned_change *
 
 /* True if the object might be invalid between two steps of an apply. That is so if it has
  * references or prerequisites, or if it is a config in the cluster that violates a new schema. */
-static bool may_be_invalid(struct state *s, const struct object *x, struct span key)
+static bool may_be_invalid(struct plan_simulation *s, const struct object *x, struct span key)
 {
     struct kv_put config;
     if (x->kind != KIND(CONFIG))
         return contains(x->value, "$ref") || contains(x->value, "prerequisites");
     return resolve_has_references(x->value) ||
            (!x->file && directory_encode_config(x, &s->scratch, &config) &&
-            directory_get_mask_of_violated_schemas(s->run, key, &config, true, &s->scratch));
+            directory_find_violated_schemas(s->run, key, &config, true, &s->scratch));
 }
 
-static void add_values(struct state *s, const struct object *x)
+static void add_values(struct plan_simulation *s, const struct object *x)
 {
     struct span name, key = directory_split_env_and_name(x->kind, x->name, &name);
     const struct environment_node *e = find_environment(s, name);
@@ -333,7 +338,7 @@ static void add_values(struct state *s, const struct object *x)
     }
 }
 
-static void describe_environment(struct state *s, const struct object *x)
+static void describe_environment(struct plan_simulation *s, const struct object *x)
 {
     struct span name = x->name;
     if (x->kind != KIND(ENVIRONMENT))
@@ -354,7 +359,7 @@ static int compare_values(const void *left, const void *right)
     return order ? order : span_compare(a->key, b->key);
 }
 
-static void remove_duplicates(struct state *s)
+static void remove_duplicates(struct plan_simulation *s)
 {
     size_t n = s->values.n;
     if (n)
@@ -365,7 +370,8 @@ static void remove_duplicates(struct state *s)
             s->values.items[s->values.n++] = s->values.items[i];
 }
 
-static void visit_objects(struct state *s, void (*visit)(struct state *, const struct object *),
+static void visit_objects(struct plan_simulation *s,
+                          void (*visit)(struct plan_simulation *, const struct object *),
                           bool with_environments)
 {
     const struct directory_objects *lists[] = { &s->run->desired, &s->run->current };
@@ -379,9 +385,9 @@ static void visit_objects(struct state *s, void (*visit)(struct state *, const s
         }
 }
 
-void plan_simulation_open(struct state *s, struct run *r)
+void plan_simulation_open(struct plan_simulation *s, struct directory_command *r)
 {
-    *s = (struct state){ .run = r, .kv = kv_open(&cli_heap) };
+    *s = (struct plan_simulation){ .run = r, .kv = kv_open(&cli_heap) };
     arena_open(&s->arena, &cli_heap);
     arena_open(&s->scratch, &cli_heap);
     map_open(&s->parsed, &cli_heap);
@@ -392,7 +398,7 @@ void plan_simulation_open(struct state *s, struct run *r)
     remove_duplicates(s);
 }
 
-void plan_simulation_add_configs(struct state *s, const struct directory_objects *configs)
+void plan_simulation_add_configs(struct plan_simulation *s, const struct directory_objects *configs)
 {
     for (size_t i = 0; i < configs->n; i++) {
         const struct object *x = &configs->items[i];
@@ -405,7 +411,7 @@ void plan_simulation_add_configs(struct state *s, const struct directory_objects
     remove_duplicates(s);
 }
 
-void plan_simulation_close(struct state *s)
+void plan_simulation_close(struct plan_simulation *s)
 {
     VEC_CLOSE(&s->outside, &cli_heap);
     for (size_t i = 0; i < s->environments.n; i++)

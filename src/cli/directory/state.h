@@ -27,7 +27,7 @@ struct environment_node {
 /* Something to validate between steps: a config, flag or shared rule as one environment sees it, or
  * that environment's chain of parents. */
 struct value {
-    const struct kind *kind;
+    const struct object_kind *kind;
     struct environment_node *environment;
     struct span key;
 };
@@ -39,8 +39,8 @@ struct evaluation {
     struct planned_change *source;
 };
 
-struct state {
-    struct run *run;
+struct plan_simulation {
+    struct directory_command *run;
     struct arena arena, scratch;
     /* An in-memory store. Objects are copied into it as they are looked up, so that the server's
      * own code can evaluate them. */
@@ -59,9 +59,11 @@ struct state {
     int steps; /* remaining budget for following flags' prerequisites */
 };
 
-void plan_simulation_open(struct state *s, struct run *r);
+void plan_simulation_open(struct plan_simulation *s, struct directory_command *r);
 /* Adds configs to s->values, so that they are validated too. They need not be in the directory. */
-void plan_simulation_add_configs(struct state *s, const struct directory_objects *configs);
-void plan_simulation_close(struct state *s);
-void plan_simulation_set_change_applied(struct state *s, struct planned_change *c, bool applied);
-struct evaluation plan_simulation_evaluate_value(struct state *s, const struct value *v);
+void plan_simulation_add_configs(struct plan_simulation *s,
+                                 const struct directory_objects *configs);
+void plan_simulation_close(struct plan_simulation *s);
+void plan_simulation_set_change_applied(struct plan_simulation *s, struct planned_change *c,
+                                        bool applied);
+struct evaluation plan_simulation_evaluate_value(struct plan_simulation *s, const struct value *v);

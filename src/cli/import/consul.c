@@ -152,7 +152,7 @@ bool migration_node_name_to_address(struct migration *m, struct span node,
                                     struct catalog_address *ip)
 {
     return catalog_parse_address(
-        catalog_node_name_to_agent_key_part(m->members, SPAN(CATALOG_NS), node, m->arena), ip);
+        catalog_agent_key_from_node_name(m->members, SPAN(CATALOG_NS), node, m->arena), ip);
 }
 
 static void read_members(struct migration *m)
@@ -179,7 +179,7 @@ static bool has_datacenter(const struct migration *m, struct span name)
 
 static void warn_about_source(struct migration *m)
 {
-    const char *warning = import_check_consul_token(m->source);
+    const char *warning = import_get_consul_token_warning(m->source);
     const struct jdoc *self = import_try_get_from_consul(m->source, "/v1/agent/self");
     struct span name = jdoc_get_text(jdoc_get(self, "Config"), "Datacenter");
     if (warning)
@@ -219,8 +219,8 @@ static void plan_key(struct migration *m, const struct jdoc *entry)
                                  MOVE_CONSUL, "PUT", arena_format(m->arena, "/v1/kv/%s", path),
                                  SPAN_NONE };
     struct consul_call call;
-    if (import_check_consul_key(key)) {
-        migration_skip_item(m, "key", name, import_check_consul_key(key));
+    if (import_validate_consul_key(key)) {
+        migration_skip_item(m, "key", name, import_validate_consul_key(key));
         return;
     }
     /* Skip a key that the Consul API rejects, because even reading it would fail and stop the

@@ -160,7 +160,7 @@ static bool reads_everything(const struct jdoc *holder)
 
 /* Checks the token's policies, because Consul silently omits what a token may not read. If ACLs are
  * off, Consul answers this request with 401. */
-const char *import_check_consul_token(struct import_collector *h)
+const char *import_get_consul_token_warning(struct import_collector *h)
 {
     struct http_source s = consul_source(h);
     const struct jdoc *token = try_request(&s, "/v1/acl/token/self");
@@ -188,7 +188,7 @@ const struct jdoc *import_get_from_consul(struct import_collector *h, const char
     return !no_keys && expect(&s, answer, type) ? answer : &null_value;
 }
 
-const char *import_check_consul_key(struct span key)
+const char *import_validate_consul_key(struct span key)
 {
     if (!key.len || !memmem(key.data, key.len, "\xef\xbf\xbd", 3))
         return NULL;
@@ -198,7 +198,7 @@ const char *import_check_consul_key(struct span key)
 void import_read_consul(struct import_collector *h)
 {
     struct http_source s = consul_source(h);
-    const char *warning = h->quiet ? NULL : import_check_consul_token(h);
+    const char *warning = h->quiet ? NULL : import_get_consul_token_warning(h);
     if (warning)
         cli_error(EXIT_DONE, "warning: %s", warning);
     const struct jdoc *all =
@@ -214,10 +214,10 @@ void import_read_consul(struct import_collector *h)
         buf_reset(&value);
         if (session->type == JDOC_STRING && session->text.len)
             import_collector_print_note(h, key, "is left out, because it is a lock");
-        else if (import_check_consul_key(key))
-            import_collector_print_note(
-                h, key,
-                arena_format(&h->arena, "is left out, because %s", import_check_consul_key(key)));
+        else if (import_validate_consul_key(key))
+            import_collector_print_note(h, key,
+                                        arena_format(&h->arena, "is left out, because %s",
+                                                     import_validate_consul_key(key)));
         else if (base64->type == JDOC_STRING &&
                  !base64_decode_standard_or_url(base64->text, &value))
             import_collector_set_error(h, key, "its value is not base64");

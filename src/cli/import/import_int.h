@@ -69,8 +69,8 @@ const struct jdoc *import_get_from_consul(struct import_collector *h, const char
 const struct jdoc *import_try_get_from_consul(struct import_collector *h, const char *path);
 /* Returns an error message if the key contains U+FFFD, or else NULL. Consul lists that character in
  * place of invalid UTF-8, so the key's real name is unknown. */
-const char *import_check_consul_key(struct span key);
+const char *import_validate_consul_key(struct span key);
 /* Returns a warning if Consul may hide data from the token, or else NULL. */
-const char *import_check_consul_token(struct import_collector *h);
+const char *import_get_consul_token_warning(struct import_collector *h);
 /* Runs `confman import consul URL --to ADDRESS`. */
 int import_migrate_from_consul(struct import_collector *source);

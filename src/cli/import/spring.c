@@ -486,8 +486,7 @@ static const char *parse_file(struct repository *r, const struct source_file *f,
         }
         text = buf_all(&room);
     } else if (text_normalize_file(buf_all(&file), &room, &text, &why, &line) != ERR_OK) {
-        fault = arena_format(arena, "line %zu, column %zu: %s", line,
-                             text_column_after_last_char(text), why);
+        fault = arena_format(arena, "line %zu, column %zu: %s", line, text_end_column(text), why);
     }
     if (!fault)
         fault = f->extension == PROPERTIES

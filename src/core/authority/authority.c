@@ -141,16 +141,17 @@ bool ca_is_serial_revoked(const struct ca_state *a, struct span serial)
     return false;
 }
 
-bool ca_revoke_serial(struct ca_state *a, struct span serial, int64_t now_s, bool drop)
+bool ca_revoke_serial(struct ca_state *a, struct span serial, int64_t now_s, bool evict_if_full)
 {
     size_t kept = 0;
     /* Drop an expired certificate's serial number only when the list is full and the space is
      * needed. Our clock could be wrong, and a certificate that only looks expired would become
      * valid again. */
-    drop = drop && a->n_revoked == AUTHORITY_REVOKED_MAX && !ca_is_serial_revoked(a, serial);
+    evict_if_full =
+        evict_if_full && a->n_revoked == AUTHORITY_REVOKED_MAX && !ca_is_serial_revoked(a, serial);
     for (size_t i = 0; i < a->n_revoked; i++)
-        if (drop && a->revoked_until_s[i] <= now_s) {
-            drop = false;
+        if (evict_if_full && a->revoked_until_s[i] <= now_s) {
+            evict_if_full = false;
         } else if (!span_equal(a->revoked[i], serial)) {
             a->revoked[kept] = a->revoked[i];
             a->revoked_until_s[kept++] = a->revoked_until_s[i];

@@ -88,9 +88,9 @@ void ca_advance_rotation(struct ca_state *a, int64_t now_s, bool forced);
 
 bool ca_is_serial_revoked(const struct ca_state *a, struct span serial);
 /* Adds a certificate's serial number to the revocation list. Returns false if the list already has
- * AUTHORITY_REVOKED_MAX other entries. If `drop` is set, a full list first makes room by removing
- * the oldest entry whose certificate has expired. */
-bool ca_revoke_serial(struct ca_state *a, struct span serial, int64_t now_s, bool drop);
+ * AUTHORITY_REVOKED_MAX other entries. If `evict_if_full` is set, a full list first makes room by
+ * removing the oldest entry whose certificate has expired. */
+bool ca_revoke_serial(struct ca_state *a, struct span serial, int64_t now_s, bool evict_if_full);
 
 /* A join token's record. */
 struct ca_join_token {
@@ -164,24 +164,25 @@ void ca_add_regional_issuer(struct ca_region_record *r, struct span shared_issue
                             const struct ca_signer *regional);
 /* Returns the regional issuer that signs now, or NULL if the shared issuer signs. */
 const struct ca_regional_issuer *ca_active_regional_issuer(const struct ca_state *a,
-                                                           const struct ca_region_records *all,
+                                                           const struct ca_region_records *regions,
                                                            int64_t now_s);
 /* Adds the regional issuers and their revocation lists to the result of ca_build_trust_bundle. */
 void ca_add_regional_issuers_to_trust_bundle(const struct ca_state *a,
-                                             const struct ca_region_records *all,
+                                             const struct ca_region_records *regions,
                                              struct arena *arena, struct ca_trust_bundle *trust);
 
 /* Returns false if the region's list of revoked serials is full. */
 bool ca_revoke_serial_in_region(struct ca_region_record *r, struct span serial);
 bool ca_is_serial_revoked_in_any_region(const struct ca_state *a,
-                                        const struct ca_region_records *all, struct span serial);
+                                        const struct ca_region_records *regions,
+                                        struct span serial);
 struct ca_serial_list {
     struct span *items; /* the serials revoked in any region, without duplicates */
     size_t n;
     int64_t mark; /* hash of the serials, independent of their order */
 };
 struct ca_serial_list ca_list_revoked_serials(const struct ca_state *a,
-                                              const struct ca_region_records *all,
+                                              const struct ca_region_records *regions,
                                               struct arena *arena);
 
 /* Removes obsolete entries from a region's CA record. A regional issuer is obsolete once the
@@ -191,7 +192,7 @@ void ca_prune_region_record(const struct ca_state *a, struct ca_region_record *r
 /* Updates this region's CA record from the shared CA state `a` and the other regions' records.
  * Returns true if the only thing that the current rotation step may still need from this region is
  * delivery to its sidecars. */
-bool ca_update_region_record(const struct ca_state *a, struct ca_region_records *all,
-                             int64_t now_s);
+bool ca_sync_local_region_record(const struct ca_state *a, struct ca_region_records *regions,
+                                 int64_t now_s);
 /* True if a rotation is waiting for this region. */
-bool ca_rotation_awaits_region(const struct ca_state *a, const struct ca_region_record *r);
+bool ca_rotation_is_waiting_for_region(const struct ca_state *a, const struct ca_region_record *r);

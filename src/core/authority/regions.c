@@ -93,20 +93,20 @@ static bool others_know(const struct ca_region_records *all,
 }
 
 const struct ca_regional_issuer *ca_active_regional_issuer(const struct ca_state *a,
-                                                           const struct ca_region_records *all,
+                                                           const struct ca_region_records *regions,
                                                            int64_t now_s)
 {
     const struct ca_regional_issuer *own =
-        all->n ? ca_find_regional_issuer(all->items, ca_active_signer(a)->issuer) : NULL;
-    return own && own->from_s && now_s >= own->from_s && others_know(all, own) ? own : NULL;
+        regions->n ? ca_find_regional_issuer(regions->items, ca_active_signer(a)->issuer) : NULL;
+    return own && own->from_s && now_s >= own->from_s && others_know(regions, own) ? own : NULL;
 }
 
 void ca_add_regional_issuers_to_trust_bundle(const struct ca_state *a,
-                                             const struct ca_region_records *all,
+                                             const struct ca_region_records *regions,
                                              struct arena *arena, struct ca_trust_bundle *trust)
 {
     struct span issuers = SPAN_NONE, retired = SPAN_NONE;
-    for (const struct ca_region_record *r = all->items; r < all->items + all->n; r++) {
+    for (const struct ca_region_record *r = regions->items; r < regions->items + regions->n; r++) {
         const struct ca_regional_issuer *one = ca_find_regional_issuer(r, a->retired);
         if (one)
             retired = ca_concat_pem(retired, one->certificate, arena);
@@ -121,7 +121,7 @@ void ca_add_regional_issuers_to_trust_bundle(const struct ca_state *a,
     /* Regional issuers come first, because they sign most certificates. */
     trust->issuers = ca_concat_pem(issuers, trust->issuers, arena);
     trust->renewers = ca_concat_pem(ca_concat_pem(issuers, trust->renewers, arena), retired, arena);
-    trust->version += all->n ? all->items->version : 0;
+    trust->version += regions->n ? regions->items->version : 0;
 }
 
 /* ---- revoked serials ---- */
@@ -135,10 +135,10 @@ static bool has_revoked(const struct ca_region_record *r, struct span serial)
 }
 
 bool ca_is_serial_revoked_in_any_region(const struct ca_state *a,
-                                        const struct ca_region_records *all, struct span serial)
+                                        const struct ca_region_records *regions, struct span serial)
 {
-    for (size_t i = 0; i < all->n; i++)
-        if (has_revoked(&all->items[i], serial))
+    for (size_t i = 0; i < regions->n; i++)
+        if (has_revoked(&regions->items[i], serial))
             return true;
     return ca_is_serial_revoked(a, serial);
 }
@@ -154,16 +154,18 @@ bool ca_revoke_serial_in_region(struct ca_region_record *r, struct span serial)
 }
 
 struct ca_serial_list ca_list_revoked_serials(const struct ca_state *a,
-                                              const struct ca_region_records *all,
+                                              const struct ca_region_records *regions,
                                               struct arena *arena)
 {
-    struct ca_serial_list out = { .items = ARENA_ARRAY(
-                                      arena, struct span,
-                                      a->n_revoked + all->n * AUTHORITY_REGION_REVOKED_MAX + 1) };
+    struct ca_serial_list out = {
+        .items = ARENA_ARRAY(arena, struct span,
+                             a->n_revoked + regions->n * AUTHORITY_REGION_REVOKED_MAX + 1)
+    };
     for (; out.n < a->n_revoked; out.n++)
         out.items[out.n] = a->revoked[out.n];
-    for (struct ca_region_records before = { all->items, 0 }; before.n < all->n; before.n++) {
-        const struct ca_region_record *r = &all->items[before.n];
+    for (struct ca_region_records before = { regions->items, 0 }; before.n < regions->n;
+         before.n++) {
+        const struct ca_region_record *r = &regions->items[before.n];
         for (size_t i = 0; i < r->n_revoked; i++)
             if (!ca_is_serial_revoked_in_any_region(a, &before, r->revoked[i]))
                 out.items[out.n++] = r->revoked[i];
@@ -214,24 +216,25 @@ static void note_issuers(const struct ca_state *a, struct ca_region_records *all
     own->lists_mark = mark;
 }
 
-bool ca_update_region_record(const struct ca_state *a, struct ca_region_records *all, int64_t now_s)
+bool ca_sync_local_region_record(const struct ca_state *a, struct ca_region_records *regions,
+                                 int64_t now_s)
 {
-    struct ca_region_record *own = all->items;
-    CHECK(all->n > 0);
-    note_issuers(a, all, now_s);
+    struct ca_region_record *own = regions->items;
+    CHECK(regions->n > 0);
+    note_issuers(a, regions, now_s);
     if (own->epoch != a->epoch)
         own->epoch_until_s = now_s + a->ttl_s;
     own->epoch = a->epoch;
     int64_t until_s = own->epoch_until_s;
     for (struct ca_regional_issuer *i = own->issuers; i < own->issuers + own->n_issuers; i++) {
-        if (!i->from_s && others_know(all, i))
+        if (!i->from_s && others_know(regions, i))
             i->from_s = now_s + a->ttl_s;
         until_s = i->from_s > until_s ? i->from_s : until_s;
     }
     return own->done_epoch != a->epoch && now_s >= until_s;
 }
 
-bool ca_rotation_awaits_region(const struct ca_state *a, const struct ca_region_record *r)
+bool ca_rotation_is_waiting_for_region(const struct ca_state *a, const struct ca_region_record *r)
 {
     return r->stored && a->step != AUTHORITY_STEADY && r->done_epoch < a->epoch;
 }

@@ -2,9 +2,9 @@
 #pragma once
 #include "core/catalog/catalog.h"
 
-/* Returns the first service at or after (ns, key), or NULL. If `after` is set, an exact match is
- * skipped. Names are escaped as in keys. The service may have no visible instance. Sets *found_ns
- * to its namespace. */
+/* Returns the first service at or after (ns, key), or NULL. If `exclusive` is set, an exact match
+ * is skipped. Names are escaped as in keys. The service may have no visible instance. Sets
+ * *found_ns to its namespace. */
 const struct catalog_service *catalog_seek_service(const struct catalog *c, struct span ns,
-                                                   struct span key, bool after,
+                                                   struct span key, bool exclusive,
                                                    struct span *found_ns);

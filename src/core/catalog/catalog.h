@@ -347,8 +347,8 @@ const struct catalog_agent *catalog_find_node_ignoring_case(const struct catalog
                                                             struct span name);
 /* Returns the part of a store key that identifies the agent with this node name, whether or not the
  * node exists. The name must not contain a slash. */
-struct span catalog_node_name_to_agent_key_part(const struct catalog *c, struct span ns,
-                                                struct span name, struct arena *arena);
+struct span catalog_agent_key_from_node_name(const struct catalog *c, struct span ns,
+                                             struct span name, struct arena *arena);
 /* Reads the host's own record: address, metadata, tagged addresses and checks. */
 void catalog_read_agent_record(const struct catalog_agent *a, struct arena *arena,
                                struct catalog_record *out);
@@ -369,11 +369,10 @@ catalog_find_instance_by_address(const struct catalog *c, struct span ns,
 const struct catalog_instance *catalog_find_instance_by_key(const struct catalog *c,
                                                             const struct catalog_key_parts *p);
 /* Finds a check by ID among the agent's own checks and those of its instances. Returns the check's
- * owner and sets *at to the check's index, or returns NULL. */
-const struct catalog_instance *catalog_find_instance_by_check_id(const struct catalog *c,
-                                                                 const struct catalog_agent *a,
-                                                                 struct span id, size_t *at,
-                                                                 struct arena *arena);
+ * owner and sets *check_index to the check's index, or returns NULL. */
+const struct catalog_instance *
+catalog_find_instance_by_check_id(const struct catalog *c, const struct catalog_agent *a,
+                                  struct span id, size_t *check_index, struct arena *arena);
 static inline enum catalog_status catalog_get_check_status(const struct catalog_instance *i,
                                                            size_t at)
 {
@@ -413,13 +412,13 @@ void catalog_set_wall_clock(struct catalog *c, int64_t wall_ms);
 /* Sets whether changes come from replaying the log. A replayed registration does not count as a
  * heartbeat. */
 void catalog_set_replaying_log(struct catalog *c, bool is_replaying);
-/* Records a heartbeat, received `ms_ago`, for the instance's check at index `at`. Does nothing if a
- * newer heartbeat is known or the check has no TTL. */
-void catalog_on_heartbeat(struct catalog *c, const struct catalog_instance *i, size_t at,
+/* Records a heartbeat, received `ms_ago`, for the instance's check at index `check_index`. Does
+ * nothing if a newer heartbeat is known or the check has no TTL. */
+void catalog_on_heartbeat(struct catalog *c, const struct catalog_instance *i, size_t check_index,
                           int64_t ms_ago, uint8_t via);
 /* Sets the time of the last heartbeat to assume for checks that have never received one. A new
  * leader calls this when it begins to expire checks. */
-void catalog_set_assumed_last_heartbeat(struct catalog *c, int64_t at_ms);
+void catalog_set_default_last_heartbeat_time(struct catalog *c, int64_t at_ms);
 /* Returns the earliest time at which a TTL may expire, or INT64_MAX if no TTL is scheduled. */
 int64_t catalog_next_ttl_expiry(const struct catalog *c);
 /* Returns the timer of a check whose TTL has expired. The caller must pass it to
@@ -478,26 +477,27 @@ int64_t catalog_next_probe_ms(const struct catalog *c);
 /* Returns a check that is due for a probe, or NULL. The caller must reschedule the check with
  * catalog_schedule_probe or catalog_retry_probe. */
 struct catalog_check_timer *catalog_next_due_probe(struct catalog *c);
-/* Returns the timer of the check at index `at`, or NULL if it has none or i is NULL. */
-struct catalog_check_timer *catalog_find_check_timer(const struct catalog_instance *i, size_t at);
+/* Returns the timer of the check at index `check_index`, or NULL if it has none or i is NULL. */
+struct catalog_check_timer *catalog_find_check_timer(const struct catalog_instance *i,
+                                                     size_t check_index);
 /* Schedules the check's next regular probe. */
 void catalog_schedule_probe(struct catalog *c, struct catalog_check_timer *t);
 /* Schedules a probe within 2 seconds, unless the check's stored result changes first. */
 void catalog_retry_probe(struct catalog *c, struct catalog_check_timer *t);
 /* True if a probe result must be stored, because it changes the check's status or counters. */
-bool catalog_must_store_probe_result(const struct catalog_instance *i, size_t at,
-                                     enum catalog_status found);
+bool catalog_probe_result_changes_state(const struct catalog_instance *i, size_t check_index,
+                                        enum catalog_status status);
 
 /* True if a check result should be stored only to update the check's output, although its status is
  * unchanged. The output must differ from the stored one, and the rate limits of the check and the
  * cluster must allow the write. */
 bool catalog_should_store_check_output(const struct catalog *c, const struct catalog_instance *i,
-                                       size_t at, struct span output);
+                                       size_t check_index, struct span output);
 
-/* Returns the member that must confirm a probe timeout reported by the member with ID `first`.
- * Returns `first` itself only if no other member runs probes. */
-uint64_t catalog_pick_member_to_confirm_timeout(const struct catalog *c,
-                                                const struct catalog_instance *i, uint64_t first);
+/* Returns the member that must confirm a probe timeout reported by the member with ID
+ * `first_prober`. Returns `first_prober` itself only if no other member runs probes. */
+uint64_t catalog_pick_second_prober(const struct catalog *c, const struct catalog_instance *i,
+                                    uint64_t first_prober);
 bool catalog_is_prober(const struct catalog *c, uint64_t member);
 
 /* A member's probe result for one check. When decoded, the spans point into the input. */
@@ -531,23 +531,23 @@ void catalog_mass_failure_guard_tick(struct catalog_mass_failure_guard *g, int64
 /* True if this instance may be marked critical because one member's probe timed out, without a
  * second member's confirmation. Only a limited number of a service's instances may fail that way
  * (guard.c), and a true result uses up one of them. */
-bool catalog_admit_unconfirmed_probe_failure(struct catalog_mass_failure_guard *g,
-                                             const struct catalog_instance *i, int64_t now_ms,
-                                             int64_t wall_ms);
+bool catalog_mass_failure_guard_allow_failure(struct catalog_mass_failure_guard *g,
+                                              const struct catalog_instance *i, int64_t now_ms,
+                                              int64_t wall_ms);
 /* True if the recovery of this flapping instance may be delayed. At most half of a service's
  * instances are delayed at a time. */
-bool catalog_may_delay_flapping_recovery(const struct catalog_instance *i);
+bool catalog_may_dampen_flapping_instance(const struct catalog_instance *i);
 
 struct span catalog_format_member_id(uint64_t id,
                                      char out[CATALOG_MEMBER_TEXT]); /* in hexadecimal */
 uint64_t catalog_parse_member_id(struct span text); /* returns 0 if the text is invalid */
 
-/* Encodes, for other members, the age of the last heartbeat of the check at index `at`. */
-void catalog_encode_heartbeat(const struct catalog_instance *i, size_t at, int64_t ms_ago,
+/* Encodes, for other members, the age of the last heartbeat of the check at index `check_index`. */
+void catalog_encode_heartbeat(const struct catalog_instance *i, size_t check_index, int64_t ms_ago,
                               struct buf *out);
 /* Decodes one heartbeat and advances *in. Returns false if the input is empty or malformed. */
-bool catalog_decode_heartbeat(struct span *in, struct catalog_key_parts *place, size_t *at,
-                              int64_t *ms_ago);
+bool catalog_decode_heartbeat(struct span *in, struct catalog_key_parts *key_parts,
+                              size_t *check_index, int64_t *ms_ago);
 
 /* catalog_visit_instances visits up to budget instances per call, including hidden ones and agents'
  * own records, and returns true while more remain. Start with an empty cursor. Instances that are
@@ -573,8 +573,8 @@ int64_t catalog_node_list_revision(const struct catalog *c, struct span ns);
 /* Returns the blocking-query index of a response that includes provisional (uncommitted) writes, or
  * 0 if it includes none. A committed revision R has the index R << 8, and the result uses the
  * numbers between two such indexes. An empty service means the whole namespace. */
-uint64_t catalog_uncommitted_blocking_query_index(const struct catalog *c, struct span ns,
-                                                  struct span service);
+uint64_t catalog_provisional_blocking_index(const struct catalog *c, struct span ns,
+                                            struct span service);
 /* Returns the blocking-query index of a response with this revision. The index rises whenever the
  * response changes, even if the cause is a dropped provisional write. */
 uint64_t catalog_blocking_query_index(const struct catalog *c, struct span ns, struct span service,
@@ -746,10 +746,11 @@ struct catalog_write {
 };
 
 /* Returns the instance that the write refers to, or NULL. For CATALOG_CHECK_REMOVE and
- * CATALOG_CHECK_UPDATE, sets *at to the check's index. */
+ * CATALOG_CHECK_UPDATE, sets *check_index to the check's index. */
 const struct catalog_instance *catalog_find_instance_for_write(const struct catalog *c,
                                                                const struct catalog_write *w,
-                                                               size_t *at, struct arena *arena);
+                                                               size_t *check_index,
+                                                               struct arena *arena);
 struct catalog_key_parts catalog_key_parts_for_write(const struct catalog *c,
                                                      const struct catalog_write *w,
                                                      struct arena *arena);
@@ -782,4 +783,4 @@ void catalog_add_service_list_hashes_to_txn(struct catalog *c, struct txn *out);
 /* Provisional writes can leave this member with a higher blocking-query index than the other
  * members. Adds writes to the empty transaction `out` that make the indexes equal again. Call it
  * periodically. */
-void catalog_build_query_index_resync_txn(struct catalog *c, struct txn *out);
+void catalog_build_blocking_index_sync_txn(struct catalog *c, struct txn *out);

@@ -255,7 +255,7 @@ uint64_t catalog_decode_service_list_hash(struct span value);
 
 /* heartbeat.c */
 void catalog_set_check_timers(struct catalog *c, struct catalog_instance *i,
-                              const struct catalog_record *r, bool heard);
+                              const struct catalog_record *r, bool just_written);
 void catalog_free_check_timers(struct catalog *c, struct catalog_instance *i);
 
 /* probers.c */
@@ -280,7 +280,7 @@ int catalog_compare_by_id_and_agent(const struct catalog_instance *a,
 /* True if the visible instance `i` has the same tags as a neighbor in its service's list. This is a
  * cheap way to see that adding or removing `i` leaves the service's set of tags unchanged, and so
  * also the hash of the service list. */
-bool catalog_adjacent_instance_shares_tags(const struct catalog_instance *i);
+bool catalog_neighbor_has_same_tags(const struct catalog_instance *i);
 typedef int catalog_order(const struct catalog_instance *a, const struct catalog_instance *b);
 void catalog_list_add(struct catalog_list *l, struct alloc *alloc, struct catalog_instance *i,
                       catalog_order *order);

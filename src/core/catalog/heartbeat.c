@@ -201,9 +201,9 @@ static void note_output(struct catalog *c, struct catalog_check_timer *t,
 /* The output of a hidden instance's check is never stored. A hidden instance is deregistered some
  * time after its last write, and storing the output would postpone that. */
 bool catalog_should_store_check_output(const struct catalog *c, const struct catalog_instance *i,
-                                       size_t at, struct span output)
+                                       size_t check_index, struct span output)
 {
-    const struct catalog_check_timer *t = catalog_find_check_timer(i, at);
+    const struct catalog_check_timer *t = catalog_find_check_timer(i, check_index);
     return t && !i->hidden &&
            t->output_ms - c->now_ms <= (int64_t)(OUTPUT_CHECK_BURST - 1) * OUTPUT_CHECK_PERIOD_MS &&
            c->output_ms - c->now_ms <=
@@ -213,10 +213,11 @@ bool catalog_should_store_check_output(const struct catalog *c, const struct cat
 
 /* ---- creating and freeing an instance's timers ---- */
 
-struct catalog_check_timer *catalog_find_check_timer(const struct catalog_instance *i, size_t at)
+struct catalog_check_timer *catalog_find_check_timer(const struct catalog_instance *i,
+                                                     size_t check_index)
 {
     struct catalog_check_timer *t = i ? i->ttl : NULL;
-    while (t && t->at != at)
+    while (t && t->at != check_index)
         t = t->next;
     return t;
 }
@@ -232,10 +233,10 @@ static struct catalog_check_timer *unlink_timer(struct catalog_instance *i, uint
     return t;
 }
 
-/* Creates or updates the timers of the instance's checks. `heard` is true if the record was just
- * written, which counts as a heartbeat. */
+/* Creates or updates the timers of the instance's checks. `just_written` is true if the record was
+ * just written, which counts as a heartbeat. */
 void catalog_set_check_timers(struct catalog *c, struct catalog_instance *i,
-                              const struct catalog_record *r, bool heard)
+                              const struct catalog_record *r, bool just_written)
 {
     struct catalog_check_timer *first = NULL;
     for (size_t k = r->n_checks; k-- > 0;) {
@@ -259,7 +260,7 @@ void catalog_set_check_timers(struct catalog *c, struct catalog_instance *i,
         first = t;
         /* Disregard a running probe if the check has moved or the record was rewritten, because the
          * check may have been redefined. */
-        t->busy = t->busy && t->at == k && !heard;
+        t->busy = t->busy && t->at == k && !just_written;
         t->at = (uint8_t)k;
         t->ttl_ms = every < UINT32_MAX ? (uint32_t)every : UINT32_MAX;
         if (t->active != active)
@@ -269,8 +270,8 @@ void catalog_set_check_timers(struct catalog *c, struct catalog_instance *i,
             set_probe_timer(c, t, check);
             continue;
         }
-        t->heard_ms = heard ? c->now_ms : t->heard_ms;
-        if (heard || !t->place)
+        t->heard_ms = just_written ? c->now_ms : t->heard_ms;
+        if (just_written || !t->place)
             schedule(c, t, t->heard_ms + t->ttl_ms);
     }
     catalog_free_check_timers(c, i);
@@ -305,10 +306,10 @@ void catalog_set_replaying_log(struct catalog *c, bool replays)
     c->replays = replays;
 }
 
-void catalog_on_heartbeat(struct catalog *c, const struct catalog_instance *i, size_t at,
+void catalog_on_heartbeat(struct catalog *c, const struct catalog_instance *i, size_t check_index,
                           int64_t ms_ago, uint8_t via)
 {
-    struct catalog_check_timer *t = catalog_find_check_timer(i, at);
+    struct catalog_check_timer *t = catalog_find_check_timer(i, check_index);
     int64_t at_ms = ms_ago < c->now_ms ? c->now_ms - ms_ago : 0;
     if (!t || t->active || at_ms < t->heard_ms)
         return;
@@ -318,7 +319,7 @@ void catalog_on_heartbeat(struct catalog *c, const struct catalog_instance *i, s
         schedule(c, t, at_ms + t->ttl_ms);
 }
 
-void catalog_set_assumed_last_heartbeat(struct catalog *c, int64_t at_ms)
+void catalog_set_default_last_heartbeat_time(struct catalog *c, int64_t at_ms)
 {
     c->floor_ms = at_ms;
     c->expiring_ms = c->now_ms;
@@ -344,7 +345,7 @@ struct catalog_check_timer *catalog_next_expired_ttl(struct catalog *c)
 
 /* ---- heartbeat messages between members ---- */
 
-void catalog_encode_heartbeat(const struct catalog_instance *i, size_t at, int64_t ms_ago,
+void catalog_encode_heartbeat(const struct catalog_instance *i, size_t check_index, int64_t ms_ago,
                               struct buf *out)
 {
     const struct span parts[] = { i->agent->ns->name, i->service ? i->service->key : SPAN_NONE,
@@ -355,12 +356,12 @@ void catalog_encode_heartbeat(const struct catalog_instance *i, size_t at, int64
         if (k < 3)
             buf_u8(out, '/');
     }
-    buf_u8(out, (uint8_t)at);
+    buf_u8(out, (uint8_t)check_index);
     buf_varint(out, (uint64_t)ms_ago);
 }
 
-bool catalog_decode_heartbeat(struct span *in, struct catalog_key_parts *place, size_t *at,
-                              int64_t *ms_ago)
+bool catalog_decode_heartbeat(struct span *in, struct catalog_key_parts *key_parts,
+                              size_t *check_index, int64_t *ms_ago)
 {
     uint64_t len, ago;
     uint8_t check;
@@ -368,9 +369,9 @@ bool catalog_decode_heartbeat(struct span *in, struct catalog_key_parts *place, 
     if (!span_varint(in, &len) || !span_take(in, len, &key) || !span_u8(in, &check) ||
         !span_varint(in, &ago) || ago > INT64_MAX || check >= CATALOG_CHECKS_MAX)
         return false;
-    *at = check;
+    *check_index = check;
     *ms_ago = (int64_t)ago;
-    return catalog_parse_key(key, "", place);
+    return catalog_parse_key(key, "", key_parts);
 }
 
 /* ---- incremental iteration over all instances ---- */
@@ -399,13 +400,13 @@ static struct tree_node *upper_bound(const struct tree *t, struct span name)
 }
 
 const struct catalog_service *catalog_seek_service(const struct catalog *c, struct span ns,
-                                                   struct span key, bool after,
+                                                   struct span key, bool exclusive,
                                                    struct span *found_ns)
 {
     const struct catalog_ns *in = (struct catalog_ns *)lower_bound(&c->namespaces, ns);
     for (; in; in = (struct catalog_ns *)upper_bound(&c->namespaces, in->name)) {
         const struct tree_node *found = !span_equal(in->name, ns) ? tree_first(&in->services)
-                                        : after                   ? upper_bound(&in->services, key)
+                                        : exclusive               ? upper_bound(&in->services, key)
                                                                   : lower_bound(&in->services, key);
         *found_ns = in->name;
         if (found)

@@ -14,7 +14,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     alloc_heap(&heap);
     catalog_mirror_open(&m, &heap);
     arena_open(&arena, &heap);
-    CHECK(catalog_parse_cross_region_chunk_key(SPAN(CATALOG_PIECES "eu/default/web/0"), &p));
+    CHECK(catalog_parse_exported_service_key(SPAN(CATALOG_PIECES "eu/default/web/0"), &p));
     catalog_mirror_apply_change(&m, &p, SPAN_NONE, piece, 5, &arena);
     catalog_mirror_apply_change(&m, &p, piece, piece, 6, &arena);
     catalog_mirror_apply_change(&m, &p, piece, SPAN_NONE, 9, &arena);

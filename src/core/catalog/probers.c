@@ -119,11 +119,11 @@ bool catalog_is_probe_newly_assigned(const struct catalog *c, const struct catal
     return i->record && owner(&c->probers, i) == c->self && owner(&c->before, i) != c->self;
 }
 
-bool catalog_must_store_probe_result(const struct catalog_instance *i, size_t at,
-                                     enum catalog_status found)
+bool catalog_probe_result_changes_state(const struct catalog_instance *i, size_t check_index,
+                                        enum catalog_status status)
 {
-    return catalog_get_check_status(i, at) != found || i->open >> at & 1 ||
-           (i->hidden && found != CATALOG_CRITICAL);
+    return catalog_get_check_status(i, check_index) != status || i->open >> check_index & 1 ||
+           (i->hidden && status != CATALOG_CRITICAL);
 }
 
 bool catalog_has_registrations(const struct catalog *c)
@@ -139,14 +139,14 @@ bool catalog_has_registrations(const struct catalog *c)
 
 /* ---- confirmation by a second member ---- */
 
-uint64_t catalog_pick_member_to_confirm_timeout(const struct catalog *c,
-                                                const struct catalog_instance *i, uint64_t first)
+uint64_t catalog_pick_second_prober(const struct catalog *c, const struct catalog_instance *i,
+                                    uint64_t first_prober)
 {
     struct catalog_probers others = c->probers;
     for (size_t k = 0; k < others.n; k++)
-        others.items[k].asks = others.items[k].asks && others.items[k].id != first;
+        others.items[k].asks = others.items[k].asks && others.items[k].id != first_prober;
     uint64_t id = owner(&others, i);
-    return id ? id : first;
+    return id ? id : first_prober;
 }
 
 bool catalog_is_prober(const struct catalog *c, uint64_t member)

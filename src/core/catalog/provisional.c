@@ -17,13 +17,14 @@ bool provisional_op_is_last_writer_wins(enum catalog_op op)
 }
 
 struct span provisional_build_store_key_for_op(enum catalog_op op,
-                                               const struct catalog_key_parts *at,
+                                               const struct catalog_key_parts *key_parts,
                                                struct arena *arena)
 {
     const char *prefix = op == CATALOG_MAINTAIN       ? CATALOG_MAINTENANCES
                          : op == CATALOG_CHECK_UPDATE ? CATALOG_HEALTH
                                                       : CATALOG_SERVICES;
-    return catalog_build_key(prefix, at->ns, at->service, at->agent, at->id, arena);
+    return catalog_build_key(prefix, key_parts->ns, key_parts->service, key_parts->agent,
+                             key_parts->id, arena);
 }
 
 int64_t provisional_get_committed_key_revision(const struct provisional *p, struct span key)
@@ -40,11 +41,11 @@ static struct span name_of(struct provisional *p, const struct catalog_key_parts
 }
 
 struct provisional_instance_writes *
-provisional_find_instance_writes(struct provisional *p, const struct catalog_key_parts *at)
+provisional_find_instance_writes(struct provisional *p, const struct catalog_key_parts *key_parts)
 {
     if (!p->groups.root)
         return NULL;
-    struct span name = name_of(p, at);
+    struct span name = name_of(p, key_parts);
     return (struct provisional_instance_writes *)tree_find(&p->groups, &name);
 }
 
@@ -383,7 +384,7 @@ void provisional_writes_close(struct provisional *p)
     mem_free(p->alloc, p, sizeof(*p));
 }
 
-void provisional_set_store_and_clocks(struct provisional *p, struct provisional_now now)
+void provisional_set_store_and_clocks(struct provisional *p, struct provisional_context now)
 {
     p->now = now;
     arena_reset(&p->scratch);

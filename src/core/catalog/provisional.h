@@ -20,7 +20,7 @@ enum {
 
 struct provisional;
 
-struct provisional_now {
+struct provisional_context {
     const struct kv *kv; /* the committed store; NULL while the catalog is not ready */
     int64_t clock_ms;    /* monotonic, and keeps running during suspend */
     int64_t wall_ms;
@@ -30,7 +30,7 @@ struct provisional_now {
 struct provisional *provisional_writes_open(struct catalog *c, uint64_t random_seed);
 void provisional_writes_close(struct provisional *p);
 /* Sets the store and the clocks. Call it before any other function. */
-void provisional_set_store_and_clocks(struct provisional *p, struct provisional_now now);
+void provisional_set_store_and_clocks(struct provisional *p, struct provisional_context now);
 /* Sets this member's 1-based position in the member list. */
 void provisional_set_member_index(struct provisional *p, uint8_t member_number);
 
@@ -70,10 +70,10 @@ void provisional_on_probe_result(struct provisional *p, const struct catalog_ins
 /* ---- tracking the committed state ---- */
 
 /* Updates the pending writes after a commit; call it after catalog_apply_kv_changes. just_committed
- * is false during log replay. For each committed write that this member accepted, appends to `ages`
- * how long ago it was accepted. The caller sends that to the other members. */
+ * is false during log replay. For each committed write that this member accepted, appends to
+ * `write_ages_out` how long ago it was accepted. The caller sends that to the other members. */
 void provisional_on_kv_changes(struct provisional *p, const struct kv_change *changes, size_t n,
-                               bool just_committed, struct buf *ages);
+                               bool just_committed, struct buf *write_ages_out);
 void provisional_on_catalog_rebuild(struct provisional *p); /* call after catalog_begin_rebuild */
 /* Updates the catalog to show the pending writes. Drops all local probe results if there is a
  * leader. */
@@ -95,25 +95,25 @@ enum err provisional_load_entries(struct provisional *p, struct span in, int64_t
 
 /* Records the time at which a client's write was accepted, once the write has committed or turned
  * out to change nothing. If out is not NULL, appends the write's age for other members. */
-void provisional_save_write_accept_time(struct provisional *p, enum catalog_op op,
-                                        const struct catalog_key_parts *at, int64_t accepted_ms,
-                                        struct buf *out);
+void provisional_record_write_time(struct provisional *p, enum catalog_op op,
+                                   const struct catalog_key_parts *key_parts, int64_t accepted_ms,
+                                   struct buf *out);
 /* Records the time at which a client's update of a TTL check was accepted. */
-void provisional_save_ttl_check_update_time(struct provisional *p, const struct catalog_write *w,
-                                            const struct catalog_key_parts *at, int64_t accepted_ms,
-                                            struct buf *out);
+void provisional_record_ttl_update_time(struct provisional *p, const struct catalog_write *w,
+                                        const struct catalog_key_parts *key_parts,
+                                        int64_t accepted_ms, struct buf *out);
 /* Records the time at which a client's write defined or replaced checks or maintenance. w->record
  * may be NULL. */
-void provisional_save_health_check_edit_time(struct provisional *p, const struct catalog_write *w,
-                                             const struct catalog_key_parts *at,
-                                             int64_t accepted_ms);
+void provisional_record_check_edit_time(struct provisional *p, const struct catalog_write *w,
+                                        const struct catalog_key_parts *key_parts,
+                                        int64_t accepted_ms);
 /* Selects the next batch of pending writes to merge, and appends a request for the other members to
- * `out`. The request names the committed writes that may conflict with the batch, and asks how long
- * ago each was accepted. */
-void provisional_begin_merge_and_query_write_ages(struct provisional *p, struct buf *out);
-void provisional_encode_write_age_response(const struct provisional *p, struct span request,
-                                           struct buf *out);
-void provisional_apply_write_age_response(struct provisional *p, struct span response);
+ * `peer_request`. The request names the committed writes that may conflict with the batch, and asks
+ * how long ago each was accepted. */
+void provisional_begin_merge(struct provisional *p, struct buf *peer_request);
+void provisional_answer_write_time_query(const struct provisional *p, struct span request,
+                                         struct buf *out);
+void provisional_apply_peer_write_times(struct provisional *p, struct span response);
 
 /* ---- merging ---- */
 

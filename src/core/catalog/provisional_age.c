@@ -72,21 +72,21 @@ bool provisional_health_status_is_superseded(const struct provisional *p,
     return differs;
 }
 
-void provisional_save_health_check_edit_time(struct provisional *p, const struct catalog_write *w,
-                                             const struct catalog_key_parts *at,
-                                             int64_t accepted_ms)
+void provisional_record_check_edit_time(struct provisional *p, const struct catalog_write *w,
+                                        const struct catalog_key_parts *key_parts,
+                                        int64_t accepted_ms)
 {
     struct provisional_write_time a = { accepted_ms, true };
     if (w->op == CATALOG_CHECK_ADD)
-        note_arrival(p, event_id(at, w->check->id, CHECK_DEFINED), a);
+        note_arrival(p, event_id(key_parts, w->check->id, CHECK_DEFINED), a);
     if (w->op != CATALOG_REGISTER || w->anew)
         return;
     for (size_t k = 0; w->record && k < w->record->n_checks; k++)
-        note_arrival(p, event_id(at, w->record->checks[k].id, CHECK_DEFINED), a);
+        note_arrival(p, event_id(key_parts, w->record->checks[k].id, CHECK_DEFINED), a);
     if (w->replace)
-        note_arrival(p, event_id(at, at->id, CHECKS_REPLACED), a);
+        note_arrival(p, event_id(key_parts, key_parts->id, CHECKS_REPLACED), a);
     if (w->replace && w->on)
-        note_arrival(p, event_id(at, at->id, MAINTENANCE_REPLACED), a);
+        note_arrival(p, event_id(key_parts, key_parts->id, MAINTENANCE_REPLACED), a);
 }
 
 /* Lists the client actions that would cancel the pending write `b` if they happened after it. For
@@ -111,9 +111,9 @@ static size_t list_overrides(const struct provisional_body *b, bool registered, 
     return n;
 }
 
-bool provisional_health_check_edit_is_superseded(const struct provisional *p,
-                                                 const struct provisional_entry *e,
-                                                 const struct provisional_body *b, bool registered)
+bool provisional_check_edit_is_superseded(const struct provisional *p,
+                                          const struct provisional_entry *e,
+                                          const struct provisional_body *b, bool registered)
 {
     uint64_t ids[2];
     for (size_t i = list_overrides(b, registered, ids); i-- > 0;)
@@ -155,24 +155,24 @@ static void write_age(const struct provisional *p, uint64_t id, struct buf *out)
     buf_u8(out, a.exact);
 }
 
-void provisional_save_write_accept_time(struct provisional *p, enum catalog_op op,
-                                        const struct catalog_key_parts *at, int64_t accepted_ms,
-                                        struct buf *out)
+void provisional_record_write_time(struct provisional *p, enum catalog_op op,
+                                   const struct catalog_key_parts *key_parts, int64_t accepted_ms,
+                                   struct buf *out)
 {
     if (!provisional_op_is_last_writer_wins(op))
         return;
-    struct span key = provisional_build_store_key_for_op(op, at, &p->scratch);
+    struct span key = provisional_build_store_key_for_op(op, key_parts, &p->scratch);
     uint64_t id = version_id(key, provisional_get_committed_key_revision(p, key));
     note_arrival(p, id, (struct provisional_write_time){ accepted_ms, true });
     if (out)
         write_age(p, id, out);
 }
 
-void provisional_save_ttl_check_update_time(struct provisional *p, const struct catalog_write *w,
-                                            const struct catalog_key_parts *at, int64_t accepted_ms,
-                                            struct buf *out)
+void provisional_record_ttl_update_time(struct provisional *p, const struct catalog_write *w,
+                                        const struct catalog_key_parts *key_parts,
+                                        int64_t accepted_ms, struct buf *out)
 {
-    uint64_t id = event_id(at, w->check_id, (int)w->status);
+    uint64_t id = event_id(key_parts, w->check_id, (int)w->status);
     note_arrival(p, id, (struct provisional_write_time){ accepted_ms, true });
     if (out)
         write_age(p, id, out);
@@ -185,7 +185,7 @@ static void request_age(struct provisional *p, enum catalog_op op,
     buf_u64(out, version_id(key, provisional_get_committed_key_revision(p, key)));
 }
 
-void provisional_begin_merge_and_query_write_ages(struct provisional *p, struct buf *out)
+void provisional_begin_merge(struct provisional *p, struct buf *peer_request)
 {
     struct tree_path path;
     buf_reset(&p->round);
@@ -198,31 +198,32 @@ void provisional_begin_merge_and_query_write_ages(struct provisional *p, struct 
         buf_sized(&p->round, span_of(g->name, g->size));
         for (size_t i = 0; i < g->entries.n; i++) {
             struct provisional_body b = provisional_get_entry_body(p, g->entries.items[i]);
-            request_age(p, CATALOG_REGISTER, &b.place, out);
-            request_age(p, CATALOG_MAINTAIN, &b.place, out);
+            request_age(p, CATALOG_REGISTER, &b.place, peer_request);
+            request_age(p, CATALOG_MAINTAIN, &b.place, peer_request);
             for (int s = 0; b.write.op == CATALOG_CHECK_UPDATE && s <= CATALOG_CRITICAL; s++)
-                buf_u64(out, event_id(&b.place, b.write.check_id, s));
+                buf_u64(peer_request, event_id(&b.place, b.write.check_id, s));
             uint64_t ids[2];
             for (size_t k = list_overrides(&b, false, ids); k-- > 0;)
-                buf_u64(out, ids[k]);
+                buf_u64(peer_request, ids[k]);
             struct span gone = catalog_find_newest_tombstone_key(p->catalog, &b.place);
             if (i == 0 && gone.len)
-                buf_u64(out, version_id(gone, provisional_get_committed_key_revision(p, gone)));
+                buf_u64(peer_request,
+                        version_id(gone, provisional_get_committed_key_revision(p, gone)));
         }
         arena_reset(&p->scratch);
-        if (out->len >= PROVISIONAL_ROUND_MAX * sizeof(uint64_t) * 2)
+        if (peer_request->len >= PROVISIONAL_ROUND_MAX * sizeof(uint64_t) * 2)
             return;
     }
 }
 
-void provisional_encode_write_age_response(const struct provisional *p, struct span question,
-                                           struct buf *out)
+void provisional_answer_write_time_query(const struct provisional *p, struct span question,
+                                         struct buf *out)
 {
     for (uint64_t id; span_u64(&question, &id);)
         write_age(p, id, out);
 }
 
-void provisional_apply_write_age_response(struct provisional *p, struct span answer)
+void provisional_apply_peer_write_times(struct provisional *p, struct span answer)
 {
     struct decoder t = { .rest = answer };
     while (t.rest.len) {
@@ -328,7 +329,7 @@ static void on_new_version(struct provisional *p, struct provisional_instance_wr
 }
 
 void provisional_on_kv_changes(struct provisional *p, const struct kv_change *changes, size_t n,
-                               bool fresh, struct buf *ages)
+                               bool fresh, struct buf *write_ages_out)
 {
     for (size_t i = 0; i < n; i++) {
         struct catalog_key_parts at;
@@ -339,7 +340,7 @@ void provisional_on_kv_changes(struct provisional *p, const struct kv_change *ch
         if (g && p->now.kv)
             rebase_check_updates(p, g, changes[i].now, &at);
         if (kind != CATALOG_KEY_HEALTH)
-            on_new_version(p, g, &changes[i], kind == CATALOG_KEY_RECORD, fresh, ages);
+            on_new_version(p, g, &changes[i], kind == CATALOG_KEY_RECORD, fresh, write_ages_out);
         if (kind == CATALOG_KEY_RECORD && p->now.kv)
             forget_events(p, changes[i].replaced, &at);
         if (kind == CATALOG_KEY_RECORD && changes[i].now->tombstone)

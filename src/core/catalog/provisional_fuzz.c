@@ -16,15 +16,15 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct kv *kv = kv_open(&heap);
     struct catalog *c = catalog_open(&heap);
     struct provisional *p = provisional_writes_open(c, 1);
-    provisional_set_store_and_clocks(p, (struct provisional_now){ kv, 1000, 1000 });
+    provisional_set_store_and_clocks(p, (struct provisional_context){ kv, 1000, 1000 });
     enum err e = provisional_load_entries(p, span_of(data, size), 0, false);
     CHECK(e == ERR_OK || e == ERR_CORRUPT || e == ERR_JOURNAL_FULL);
     provisional_encode_entries(p, 0, SIZE_MAX, &saved);
     CHECK(provisional_load_entries(p, buf_all(&saved), 0, false) != ERR_CORRUPT);
-    provisional_apply_write_age_response(p, span_of(data, size));
-    provisional_encode_write_age_response(p, span_of(data, size), &saved);
+    provisional_apply_peer_write_times(p, span_of(data, size));
+    provisional_answer_write_time_query(p, span_of(data, size), &saved);
     buf_reset(&saved);
-    provisional_begin_merge_and_query_write_ages(p, &saved);
+    provisional_begin_merge(p, &saved);
     while (provisional_build_next_merge_txn(p, &arena, &m))
         provisional_remove_merged_writes(p, m.group, m.newest);
     provisional_writes_close(p);

@@ -35,8 +35,7 @@ const struct kv_version *provisional_find_last_registration_version(struct provi
     return v;
 }
 
-bool provisional_history_has_health_check_edit(const struct provisional_history *h,
-                                               struct span check)
+bool provisional_history_has_check_edit(const struct provisional_history *h, struct span check)
 {
     for (const struct provisional_edit *x = h->edits; x; x = x->next)
         if (span_equal(x->check, check))
@@ -71,7 +70,7 @@ static void note_edits(struct provisional *p, const struct catalog_record *a,
 {
     for (size_t k = 0; k < a->n_checks; k++) {
         const struct catalog_check *c = &a->checks[k], *other = catalog_record_find_check(b, c->id);
-        if (provisional_history_has_health_check_edit(h, c->id) ||
+        if (provisional_history_has_check_edit(h, c->id) ||
             (other && is_same_definition(p, *c, *other)))
             continue;
         struct provisional_edit *edit = ARENA_NEW(&p->scratch, struct provisional_edit);
@@ -87,20 +86,21 @@ static const struct kv_version *committed(struct provisional *p, enum catalog_op
 }
 
 struct catalog_key_parts provisional_find_committed_instance_key(struct provisional *p,
-                                                                 struct catalog_key_parts at)
+                                                                 struct catalog_key_parts key_parts)
 {
-    const struct catalog_agent *a = catalog_find_agent_in_ns(p->catalog, at.ns, at.agent);
+    const struct catalog_agent *a =
+        catalog_find_agent_in_ns(p->catalog, key_parts.ns, key_parts.agent);
     const struct catalog_instance *const *all = NULL;
-    size_t n = a ? catalog_find_instances_by_id(a, at.id, &all) : 0;
+    size_t n = a ? catalog_find_instances_by_id(a, key_parts.id, &all) : 0;
     for (size_t i = 0; i < n; i++) {
         /* Copy the name, because a change to the uncommitted values can free the service. */
         struct span service = arena_copy(&p->scratch, all[i]->service->key);
-        struct catalog_key_parts other = { at.ns, service, at.agent, at.id };
+        struct catalog_key_parts other = { key_parts.ns, service, key_parts.agent, key_parts.id };
         const struct kv_version *v = committed(p, CATALOG_REGISTER, &other);
         if (v && !catalog_is_tombstone(kv_value(v)))
             return other;
     }
-    return at;
+    return key_parts;
 }
 
 /* True if a tombstone in the record's history is a real deregistration, which cancels the pending
@@ -112,13 +112,13 @@ static bool is_deregistration(const struct provisional_entry *e, const struct ca
     return at->id.len || before->address.len || (e->op == CATALOG_MAINTAIN && !before->n_checks);
 }
 
-struct provisional_history provisional_read_instance_history(struct provisional *p,
-                                                             const struct provisional_entry *e,
-                                                             const struct catalog_key_parts *at)
+struct provisional_history
+provisional_read_instance_history(struct provisional *p, const struct provisional_entry *e,
+                                  const struct catalog_key_parts *key_parts)
 {
-    struct catalog_key_parts now = provisional_find_committed_instance_key(p, *at);
+    struct catalog_key_parts now = provisional_find_committed_instance_key(p, *key_parts);
     const struct kv_version *v = committed(p, CATALOG_REGISTER, &now), *before;
-    const struct kv_version *own = committed(p, CATALOG_REGISTER, at);
+    const struct kv_version *own = committed(p, CATALOG_REGISTER, key_parts);
     const struct kv_version *health = committed(p, CATALOG_CHECK_UPDATE, &now);
     struct provisional_history h = { .record = read_or_empty(p, v) };
     if (health)
@@ -142,7 +142,7 @@ struct provisional_history provisional_read_instance_history(struct provisional 
         if (!provisional_is_stored_version_newer(p, v, e))
             continue;
         struct catalog_record old = read_or_empty(p, before), next = read_or_empty(p, v);
-        if (catalog_is_tombstone(kv_value(v)) && is_deregistration(e, at, &old))
+        if (catalog_is_tombstone(kv_value(v)) && is_deregistration(e, key_parts, &old))
             h.deregistered = true;
         if (before || kv_create_revision(v) == v->mod_revision) {
             note_edits(p, &old, &next, &h);

@@ -53,7 +53,7 @@ struct provisional_instance_writes {
 struct provisional {
     struct catalog *catalog;
     struct alloc *alloc;
-    struct provisional_now now;
+    struct provisional_context now;
     struct provisional_stats stats;
     struct tree groups;
     struct provisional_entry *last;
@@ -70,7 +70,7 @@ struct provisional {
 
 /* provisional.c */
 struct provisional_instance_writes *
-provisional_find_instance_writes(struct provisional *p, const struct catalog_key_parts *at);
+provisional_find_instance_writes(struct provisional *p, const struct catalog_key_parts *key_parts);
 /* Adds an entry with the fields of `head` and a copy of the encoded write `body`. */
 enum err provisional_insert_entry(struct provisional *p, struct provisional_entry head,
                                   struct span body) MUST_CHECK;
@@ -82,7 +82,7 @@ void provisional_apply_writes_to_catalog(struct provisional *p,
 /* Returns the store key that an operation writes, and on which it may conflict with a committed
  * write. */
 struct span provisional_build_store_key_for_op(enum catalog_op op,
-                                               const struct catalog_key_parts *at,
+                                               const struct catalog_key_parts *key_parts,
                                                struct arena *arena);
 /* Returns the key's committed revision, or 0 if the key is absent. */
 int64_t provisional_get_committed_key_revision(const struct provisional *p, struct span key);
@@ -111,9 +111,9 @@ bool provisional_health_status_is_superseded(const struct provisional *p,
                                              const struct provisional_body *b);
 /* True if the pending write `e` is obsolete, because a later write has defined or replaced the same
  * check or maintenance setting. */
-bool provisional_health_check_edit_is_superseded(const struct provisional *p,
-                                                 const struct provisional_entry *e,
-                                                 const struct provisional_body *b, bool registered);
+bool provisional_check_edit_is_superseded(const struct provisional *p,
+                                          const struct provisional_entry *e,
+                                          const struct provisional_body *b, bool registered);
 /* True if version v of a record only edits the checks of `before`, which may be NULL. */
 bool provisional_only_health_checks_changed(struct provisional *p, const struct kv_version *before,
                                             const struct kv_version *v);
@@ -133,15 +133,15 @@ struct provisional_history {
      * that write is a check update. */
     bool health_changed;
 };
-struct provisional_history provisional_read_instance_history(struct provisional *p,
-                                                             const struct provisional_entry *e,
-                                                             const struct catalog_key_parts *at);
-/* Returns `at` with its service name replaced by the one that the instance has in the committed
- * store. The names differ if the same instance ID was registered again under another service. */
-struct catalog_key_parts provisional_find_committed_instance_key(struct provisional *p,
-                                                                 struct catalog_key_parts at);
-bool provisional_history_has_health_check_edit(const struct provisional_history *h,
-                                               struct span check);
+struct provisional_history
+provisional_read_instance_history(struct provisional *p, const struct provisional_entry *e,
+                                  const struct catalog_key_parts *key_parts);
+/* Returns `key_parts` with its service name replaced by the one that the instance has in the
+ * committed store. The names differ if the same instance ID was registered again under another
+ * service. */
+struct catalog_key_parts
+provisional_find_committed_instance_key(struct provisional *p, struct catalog_key_parts key_parts);
+bool provisional_history_has_check_edit(const struct provisional_history *h, struct span check);
 /* Returns the newest version of an instance's record, at or before v, that changed more than its
  * checks. */
 const struct kv_version *provisional_find_last_registration_version(struct provisional *p,

@@ -115,7 +115,7 @@ static bool is_outdated(struct provisional *p, const struct provisional_instance
 {
     if (e->op == CATALOG_REGISTER || e->op == CATALOG_DEREGISTER)
         return false;
-    if (provisional_health_check_edit_is_superseded(p, e, b, registered))
+    if (provisional_check_edit_is_superseded(p, e, b, registered))
         return true;
     struct provisional_history h = provisional_read_instance_history(p, e, &b->place);
     struct span record =
@@ -124,12 +124,12 @@ static bool is_outdated(struct provisional *p, const struct provisional_instance
         return h.deregistered && was_written_later(p, record, e);
     struct span id = e->op == CATALOG_CHECK_ADD ? b->write.check->id : b->write.check_id;
     if (is_check_edit(e))
-        return h.deregistered || provisional_history_has_health_check_edit(&h, id);
+        return h.deregistered || provisional_history_has_check_edit(&h, id);
     /* Drop a pending status update if its check has since been removed or redefined. Only the
      * registration's history shows that. The health key does not, because a redefined check gets
      * its initial status without a write to that key. */
     if ((h.deregistered && !registered) ||
-        (provisional_history_has_health_check_edit(&h, id) && follows_lost_definition(g, e)))
+        (provisional_history_has_check_edit(&h, id) && follows_lost_definition(g, e)))
         return true;
     const struct catalog_check *c = catalog_record_find_check(&h.record, id);
     return h.health_changed && c && c->since_ms > provisional_entry_wall_ms(p, e);

@@ -21,7 +21,7 @@ static bool take_segment(struct span *key, struct span *out)
     return out->len > 0 && out->len <= 3 * CATALOG_NAME_MAX;
 }
 
-bool catalog_parse_cross_region_chunk_key(struct span key, struct catalog_chunk_id *out)
+bool catalog_parse_exported_service_key(struct span key, struct catalog_chunk_id *out)
 {
     int64_t number;
     if (!span_starts(key, SPAN(CATALOG_PIECES)))
@@ -129,27 +129,28 @@ static void fill_pieces(const struct catalog_service *s, struct buf *pieces, uin
     arena_close(&scratch);
 }
 
-size_t catalog_build_cross_region_publish_ops(const struct catalog *c, const struct kv *kv,
-                                              const struct catalog_chunk_id *of,
-                                              struct arena *arena, struct kv_op **out)
+size_t catalog_build_service_export_ops(const struct catalog *c, const struct kv *kv,
+                                        const struct catalog_chunk_id *service, struct arena *arena,
+                                        struct kv_op **out)
 {
-    const struct catalog_ns *ns = (const struct catalog_ns *)tree_find(&c->namespaces, &of->ns);
+    const struct catalog_ns *ns =
+        (const struct catalog_ns *)tree_find(&c->namespaces, &service->ns);
     const struct catalog_service *s =
-        ns ? (const struct catalog_service *)tree_find(&ns->services, &of->service) : NULL;
-    uint32_t n = count_pieces(s, kv, of, arena);
+        ns ? (const struct catalog_service *)tree_find(&ns->services, &service->service) : NULL;
+    uint32_t n = count_pieces(s, kv, service, arena);
     struct kv_op *ops = *out = ARENA_ARRAY(arena, struct kv_op, n + 1);
     size_t count = 0;
     if (!n) {
         ops->type = KV_OP_DELETE;
-        ops->del.key =
-            catalog_build_key(CATALOG_PIECES, of->region, of->ns, of->service, SPAN(""), arena);
+        ops->del.key = catalog_build_key(CATALOG_PIECES, service->region, service->ns,
+                                         service->service, SPAN(""), arena);
         ops->del.range_end = kv_prefix_end(ops->del.key, arena);
         return kv_count(kv, ops->del.key, ops->del.range_end) > 0;
     }
     struct buf *pieces = ARENA_ARRAY(arena, struct buf, n);
     fill_pieces(s, pieces, n, arena);
     while (n-- > 0) {
-        struct span key = piece_key(of, n, arena), value = buf_all(&pieces[n]);
+        struct span key = piece_key(service, n, arena), value = buf_all(&pieces[n]);
         const struct kv_version *old = kv_get(kv, key, 0);
         if (!old || !span_equal(kv_value(old), value))
             ops[count++] =
@@ -263,7 +264,7 @@ static void update_nodes(struct catalog_mirror *m, const struct catalog_chunk_id
 }
 
 void catalog_mirror_apply_change(struct catalog_mirror *m, const struct catalog_chunk_id *p,
-                                 struct span before, struct span now, int64_t revision,
+                                 struct span old_value, struct span new_value, int64_t revision,
                                  struct arena *arena)
 {
     struct kv_put list = { .key = catalog_build_key(CATALOG_LISTS, p->ns, SPAN(""), SPAN(""),
@@ -279,14 +280,14 @@ void catalog_mirror_apply_change(struct catalog_mirror *m, const struct catalog_
     CHECK(behind <= 0 || kv_skip(m->kv, behind) == ERR_OK);
     int64_t old = kv_revision(m->kv);
     kv_begin(m->kv, 0, SPAN(""));
-    for (struct decoder f = entries_of(now, arena); next_entry(&f, p, &e) && !e.is_node;)
+    for (struct decoder f = entries_of(new_value, arena); next_entry(&f, p, &e) && !e.is_node;)
         put_entry(m->kv, &e, piece, arena);
-    for (struct decoder f = entries_of(before, arena); next_entry(&f, p, &e) && !e.is_node;) {
+    for (struct decoder f = entries_of(old_value, arena); next_entry(&f, p, &e) && !e.is_node;) {
         const struct kv_version *v = kv_get(m->kv, e.key, old + 1);
         if (v && v->mod_revision <= old && kv_lease(v) == piece)
             CHECK(kv_delete(m->kv, &(struct kv_delete){ .key = e.key }, arena, &deleted) == ERR_OK);
     }
-    update_nodes(m, p, before, now, old + 1, arena);
+    update_nodes(m, p, old_value, new_value, old + 1, arena);
     list.key.len = sizeof(CATALOG_LISTS) - 1 + p->ns.len;
     CHECK(kv_put(m->kv, &list, &listed) == ERR_OK);
     kv_end(m->kv, &changes, &n);
@@ -319,12 +320,12 @@ bool catalog_has_healthy_instance(const struct catalog_service *s, const struct 
     return false;
 }
 
-const struct catalog_region *catalog_find_failover_region(const struct catalog *here,
+const struct catalog_region *catalog_find_failover_region(const struct catalog *local,
                                                           const struct catalog_regions *r,
                                                           struct span ns, struct span name,
                                                           const struct span *tags, size_t n_tags)
 {
-    if (!r || catalog_has_healthy_instance(catalog_find_service(here, ns, name), tags, n_tags))
+    if (!r || catalog_has_healthy_instance(catalog_find_service(local, ns, name), tags, n_tags))
         return NULL;
     for (size_t i = 0; i < r->n; i++)
         if (catalog_has_healthy_instance(catalog_find_service(r->items[i].catalog, ns, name), tags,

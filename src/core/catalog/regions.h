@@ -36,13 +36,14 @@ struct catalog_chunk_id {
     struct span region, ns, service; /* as stored in keys */
     uint32_t number;
 };
-bool catalog_parse_cross_region_chunk_key(struct span key, struct catalog_chunk_id *out);
+bool catalog_parse_exported_service_key(struct span key, struct catalog_chunk_id *out);
 
 /* Builds the puts and deletes that publish a service to other regions, and returns their count.
- * They must be written in the order of *out. `of` names the service; of->number is ignored. */
-size_t catalog_build_cross_region_publish_ops(const struct catalog *c, const struct kv *kv,
-                                              const struct catalog_chunk_id *of,
-                                              struct arena *arena, struct kv_op **out);
+ * They must be written in the order of *out. `service` names the service; service->number is
+ * ignored. */
+size_t catalog_build_service_export_ops(const struct catalog *c, const struct kv *kv,
+                                        const struct catalog_chunk_id *service, struct arena *arena,
+                                        struct kv_op **out);
 
 /* ---- mirrors ---- */
 
@@ -53,10 +54,11 @@ struct catalog_mirror {
 void catalog_mirror_open(struct catalog_mirror *m, struct alloc *alloc);
 void catalog_mirror_close(struct catalog_mirror *m);
 /* Updates the local copy of a remote region's catalog after one of that region's published keys
- * changed from `before` to `now` at the given revision. Either value may be empty. Malformed
- * instances are skipped. Afterwards catalog_get_invalidated_queries reports what changed. */
+ * changed from `old_value` to `new_value` at the given revision. Either value may be empty.
+ * Malformed instances are skipped. Afterwards catalog_get_invalidated_queries reports what
+ * changed. */
 void catalog_mirror_apply_change(struct catalog_mirror *m, const struct catalog_chunk_id *p,
-                                 struct span before, struct span now, int64_t revision,
+                                 struct span old_value, struct span new_value, int64_t revision,
                                  struct arena *arena);
 
 /* ---- choosing a region ---- */
@@ -84,7 +86,7 @@ bool catalog_has_healthy_instance(const struct catalog_service *s, const struct 
                                   size_t n_tags);
 /* Returns the first remote region that has a healthy instance with all these tags. Returns NULL if
  * the local region has such an instance, if no region does, or if r is NULL. */
-const struct catalog_region *catalog_find_failover_region(const struct catalog *here,
+const struct catalog_region *catalog_find_failover_region(const struct catalog *local,
                                                           const struct catalog_regions *r,
                                                           struct span ns, struct span name,
                                                           const struct span *tags, size_t n_tags);

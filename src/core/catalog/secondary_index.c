@@ -208,24 +208,23 @@ static bool has(const struct catalog_instance *i, struct span id, size_t *at, st
     return false;
 }
 
-const struct catalog_instance *catalog_find_instance_by_check_id(const struct catalog *c,
-                                                                 const struct catalog_agent *a,
-                                                                 struct span id, size_t *at,
-                                                                 struct arena *arena)
+const struct catalog_instance *
+catalog_find_instance_by_check_id(const struct catalog *c, const struct catalog_agent *a,
+                                  struct span id, size_t *check_index, struct arena *arena)
 {
     struct span of;
     const struct catalog_instance *i =
         parse_instance_id(id, &of) ? catalog_find_instance(a, of) : NULL;
-    *at = 0;
+    *check_index = 0;
     if (i && i->plain)
         return i;
-    if (has(i, id, at, arena))
+    if (has(i, id, check_index, arena))
         return i;
     i = parse_numbered_id(id, &of) ? catalog_find_instance(a, of) : NULL;
-    if (has(i, id, at, arena))
+    if (has(i, id, check_index, arena))
         return i;
     const struct catalog_named *n = map_get(&c->named, hash_of(a, id));
-    while (n && !(n->instance->agent == a && has(n->instance, id, at, arena)))
+    while (n && !(n->instance->agent == a && has(n->instance, id, check_index, arena)))
         n = n->next;
     return n ? n->instance : NULL;
 }

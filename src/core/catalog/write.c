@@ -4,13 +4,14 @@
 
 const struct catalog_instance *catalog_find_instance_for_write(const struct catalog *c,
                                                                const struct catalog_write *w,
-                                                               size_t *at, struct arena *arena)
+                                                               size_t *check_index,
+                                                               struct arena *arena)
 {
     const struct catalog_agent *agent = catalog_find_agent(c, w->ns, w->agent);
     if (!agent)
         return NULL;
     if (w->op == CATALOG_CHECK_REMOVE || w->op == CATALOG_CHECK_UPDATE)
-        return catalog_find_instance_by_check_id(c, agent, w->check_id, at, arena);
+        return catalog_find_instance_by_check_id(c, agent, w->check_id, check_index, arena);
     return w->id.len ? catalog_find_instance(agent, w->id) : agent->itself;
 }
 

@@ -38,7 +38,7 @@ static bool find_majority(struct clock_verdict *v, const struct clock_poll *poll
     return false;
 }
 
-void clock_update_verdict_from_poll(struct clock_verdict *v, const struct clock_poll *poll)
+void clock_update_trust_from_peer_clocks(struct clock_verdict *v, const struct clock_poll *poll)
 {
     CHECK(poll->n_bases < poll->electorate);
     size_t needed = poll->electorate / 2 + 1, with_us = count_agreeing(poll, poll->own_base_ms);

@@ -46,4 +46,4 @@ struct clock_verdict {
 };
 
 bool clock_times_within_tolerance(int64_t a_ms, int64_t b_ms);
-void clock_update_verdict_from_poll(struct clock_verdict *v, const struct clock_poll *poll);
+void clock_update_trust_from_peer_clocks(struct clock_verdict *v, const struct clock_poll *poll);

@@ -20,7 +20,7 @@ static const char *const places[] = {
 /* Builds a store key for batch `id`: "head/ID" for its main record, "open/ID/STEP" for a pending
  * step, or "done/ID/STEP" for a completed step. To get a prefix, omit the step by passing a
  * negative `step`, and the ID by passing 0. */
-static struct span key_of(enum batch_place place, int64_t id, int64_t step, struct arena *arena)
+static struct span key_of(enum batch_key_kind place, int64_t id, int64_t step, struct arena *arena)
 {
     struct buf b;
     buf_open(&b, arena->alloc);
@@ -33,10 +33,10 @@ static struct span key_of(enum batch_place place, int64_t id, int64_t step, stru
     return arena_take(arena, &b);
 }
 
-struct kv_range batch_key_range(enum batch_place place, int64_t id, struct arena *arena)
+struct kv_range batch_key_range(enum batch_key_kind kind, int64_t id, struct arena *arena)
 {
-    struct kv_range r = { .key = key_of(place, id, -1, arena) };
-    if (place != BATCH_HEAD || !id)
+    struct kv_range r = { .key = key_of(kind, id, -1, arena) };
+    if (kind != BATCH_HEAD || !id)
         r.range_end = kv_prefix_end(r.key, arena);
     return r;
 }
@@ -110,11 +110,11 @@ size_t batch_list(const struct kv *kv, int64_t before, size_t limit, struct aren
     return n;
 }
 
-int64_t batch_next_id(const struct config_callbacks *world, const struct kv *kv,
+int64_t batch_next_id(const struct config_callbacks *callbacks, const struct kv *kv,
                       struct arena *arena)
 {
     struct batch newest;
-    int64_t base = config_id_base(world, IDS_PER_ERA) % ID_BASE_END;
+    int64_t base = config_id_base(callbacks, IDS_PER_ERA) % ID_BASE_END;
     int64_t id = (batch_list(kv, 0, 1, arena, &newest) && newest.id > base ? newest.id : base) + 1;
     /* Skip an ID whose batch record exists but cannot be parsed. */
     while (kv_get(kv, key_of(BATCH_HEAD, id, -1, arena), 0))
@@ -213,7 +213,7 @@ void batch_build_txn_to_start(const struct batch *b, const struct kv *kv, struct
 void batch_build_delete_txn(const struct batch *b, struct arena *arena, struct kv_txn *out)
 {
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, 3);
-    for (enum batch_place p = BATCH_HEAD; p <= BATCH_DONE_KEYS; p++) {
+    for (enum batch_key_kind p = BATCH_HEAD; p <= BATCH_DONE_KEYS; p++) {
         struct kv_range r = batch_key_range(p, b->id, arena);
         ops[p] = (struct kv_op){ .type = KV_OP_DELETE,
                                  .del = { .key = r.key, .range_end = r.range_end } };
@@ -353,11 +353,11 @@ bool batch_build_txn_to_apply_step(const struct batch *b, const struct kv_versio
     return good;
 }
 
-bool batch_for_each_written_key(const struct kv_version *done,
+bool batch_for_each_written_key(const struct kv_version *completed_step,
                                 void (*visit)(void *context, struct span key, bool deleted),
                                 void *context)
 {
-    struct span data = kv_value(done), key;
+    struct span data = kv_value(completed_step), key;
     size_t n;
     uint8_t deleted;
     bool good = read_step_header(&data, &n);

@@ -41,11 +41,11 @@ void change_set_add_error(struct change_set *c, enum err e, struct span pointer,
     (void)add_error(c, e, pointer, detail);
 }
 
-struct span change_format_json_pointer(const struct change_set *c, size_t at, const char *member,
+struct span change_format_json_pointer(const struct change_set *c, size_t index, const char *field,
                                        struct arena *arena)
 {
-    return arena_format_span(arena, "%s/%zu%s%s", c->list_at, at, member ? "/" : "",
-                             member ? member : "");
+    return arena_format_span(arena, "%s/%zu%s%s", c->list_at, index, field ? "/" : "",
+                             field ? field : "");
 }
 
 /* ---- change logs ---- */
@@ -72,7 +72,7 @@ struct kv_op change_log_build_put_op(struct span key, struct span why, struct ar
 /* Looks up the change log message of a version. The message's key is built in a buffer of
  * KEYS_BUFFER_BYTES, which is enough for every config and flag. A longer key cannot have a change
  * log. */
-struct span change_log_get_for_key_version(const struct kv *kv, const struct kv_version *v)
+struct span change_log_get_message(const struct kv *kv, const struct kv_version *v)
 {
     uint8_t room[KEYS_BUFFER_BYTES];
     struct span key = kv_key(v), own = SPAN("confman/"), root = keys_prefix(KEYS_LOG);
@@ -241,9 +241,11 @@ void change_set_drop_noops_for_publish(struct change_set *c, const struct kv *kv
 
 /* ---- the transaction ---- */
 
-void outcome_set_error(struct outcome *out, enum err e, const char *detail)
+void outcome_set_error(struct change_outcome *out, enum err e, const char *detail)
 {
-    *out = (struct outcome){ .kind = OUTCOME_REFUSED, .err = e, .detail = detail, .version = -1 };
+    *out = (struct change_outcome){
+        .kind = OUTCOME_REFUSED, .err = e, .detail = detail, .version = -1
+    };
 }
 
 static const char *too_many_changes_message(const struct change_set *c, struct arena *arena)
@@ -348,10 +350,10 @@ bool change_set_exceeds_one_txn(const struct change_set *c)
 
 /* Builds the change set's transaction. It is also built for a dry run, in which
  * config_validate_request validates it and keeps it from being written. */
-void change_set_build_txn(struct change_set *c, struct arena *arena, struct outcome *out)
+void change_set_build_txn(struct change_set *c, struct arena *arena, struct change_outcome *out)
 {
     size_t max = c->log.len ? CHANGES_MAX / 2 : CHANGES_MAX;
-    *out = (struct outcome){ .kind = OUTCOME_WRITES, .version = -1, .set = c };
+    *out = (struct change_outcome){ .kind = OUTCOME_WRITES, .version = -1, .set = c };
     if (c->n_faults) {
         out->kind = OUTCOME_INVALID;
     } else if (!c->n && !c->n_ops && !c->more.n_success) {
@@ -370,7 +372,7 @@ void change_set_build_txn(struct change_set *c, struct arena *arena, struct outc
 }
 
 void change_set_plan_and_build_txn(struct change_set *c, const struct kv *kv, struct arena *arena,
-                                   struct outcome *out)
+                                   struct change_outcome *out)
 {
     if (c->draft) {
         draft_perform_action(c, kv, arena, out);
@@ -378,7 +380,7 @@ void change_set_plan_and_build_txn(struct change_set *c, const struct kv *kv, st
     }
     enum err e = c->plan(c, kv, arena);
     if (e == ERR_HISTORY_WIDE && c->gathers) {
-        *out = (struct outcome){ .kind = OUTCOME_LARGE, .version = -1, .set = c };
+        *out = (struct change_outcome){ .kind = OUTCOME_LARGE, .version = -1, .set = c };
         return;
     }
     if (e != ERR_OK) {

@@ -146,8 +146,8 @@ const char *flag_name_validation_error(struct span s)
     return good ? NULL : "a flag's name has 1 to 100 bytes, none of them a blank or slash";
 }
 
-struct span flag_build_store_key(enum keys_name keys, struct span environment, struct span name,
-                                 struct arena *arena)
+struct span flag_build_store_key(enum keys_prefix_id keys, struct span environment,
+                                 struct span name, struct arena *arena)
 {
     struct buf b;
     buf_open(&b, arena->alloc);

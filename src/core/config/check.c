@@ -24,7 +24,7 @@ struct validator {
     bool ignores_rollouts, changes_environments;
     bool schemas, guards; /* true if any schemas or guards exist */
     struct guard_counts deleted;
-    struct resolving resolving;
+    struct resolve_context resolving;
     struct read_set seen; /* keys read while resolving references */
     struct arena kept;    /* memory for the cycle finder, which is created on first use */
     struct cycles *cycles;
@@ -123,11 +123,10 @@ static bool check_cycles(struct validator *c, const struct config *config)
     return false;
 }
 
-/* Resolves references, because schemas validate the value that readers get. Secrets are not
- * decrypted. */
+/* Resolves references, because schemas validate what readers get. Secrets are not decrypted. */
 static bool check_references(struct validator *c, struct config *config)
 {
-    struct resolving *r = &c->resolving;
+    struct resolve_context *r = &c->resolving;
     r->arena = c->scratch;
     r->pointer = SPAN_NONE;
     if (!resolve_has_references(config->value))
@@ -144,7 +143,7 @@ static bool check_references(struct validator *c, struct config *config)
     return false;
 }
 
-static void on_dangling_reference(void *context, enum link_kind kind, struct span key,
+static void on_dangling_reference(void *context, enum reference_kind kind, struct span key,
                                   struct span environment, struct span name)
 {
     struct validator *c = context;
@@ -158,7 +157,7 @@ static void on_dangling_reference(void *context, enum link_kind kind, struct spa
 static void check_still_referenced(struct validator *c, struct span key, struct span after)
 {
     const struct kv_version *now = kv_get(c->kv, key, 0);
-    enum link_kind kind;
+    enum reference_kind kind;
     struct span environment, name;
     if (c->consent->forced || !now || !link_parse_store_key(key, &kind, &environment, &name))
         return;
@@ -196,7 +195,7 @@ static const struct schema *get_schema(struct validator *c, const struct kv_vers
 
 static bool check_config(struct validator *c, struct config *config)
 {
-    struct rule_walk walk = { .key = config->key };
+    struct rule_iterator walk = { .key = config->key };
     enum err e = config_validate_mesh(&c->resolving, c->consent->forced || c->consent->judged,
                                       config->full, config->value, c->faults, c->arena);
     c->err = c->err == ERR_OK ? e : c->err;
@@ -204,7 +203,7 @@ static bool check_config(struct validator *c, struct config *config)
         return true;
     if (!check_references(c, config))
         return true; /* keep validating, so that errors in other configs are reported too */
-    while (c->schemas && config_next_schema_or_guard_name_for_key(&walk)) {
+    while (c->schemas && config_rule_iterator_next(&walk)) {
         const struct kv_version *v = config_rule_find(c->kv, KEYS_SCHEMA, walk.name, c->scratch);
         if (v && !check_schema_match(c, config, walk.name, get_schema(c, v)))
             return false;
@@ -218,7 +217,7 @@ static bool check_config(struct validator *c, struct config *config)
 
 /* ---- validating new schemas and guards ---- */
 
-static void check_count(struct validator *c, enum keys_name rules, struct span key)
+static void check_count(struct validator *c, enum keys_prefix_id rules, struct span key)
 {
     struct config_error f = { .message = span_text(err_native_text(ERR_RULES_TOO_MANY)) };
     if (!kv_get(c->kv, key, 0) && config_rule_count(c->kv, rules, c->scratch) >= RULES_MAX)
@@ -249,7 +248,7 @@ static void on_guard_error(void *context, struct span pointer, const char *why)
 static void check_leases(struct validator *c, const struct guard *g, struct span guard_key)
 {
     struct span name = span_from(guard_key, keys_prefix(KEYS_GUARD).len);
-    struct span key = guard_find_dependency_on_leased_key(c->world, c->kv, g, name, c->scratch);
+    struct span key = guard_find_leased_dependency(c->world, c->kv, g, name, c->scratch);
     struct request read = { .type = REQUEST_RANGE, .range = { .key = key } };
     if (!key.len)
         return;
@@ -291,7 +290,7 @@ static void check_guard(struct validator *c, const struct kv_put *put)
 static struct config_error fault_about(struct validator *c, const struct impact_value *v)
 {
     struct config_error f = { .environment = v->environment->name, .key = v->name };
-    enum link_kind kind;
+    enum reference_kind kind;
     struct span environment;
     if (!v->direct && !impact_caller_may_read_value(&c->impact, v, c->scratch) &&
         !link_parse_store_key(v->cause, &kind, &environment, &f.key))
@@ -301,7 +300,7 @@ static struct config_error fault_about(struct validator *c, const struct impact_
     return f;
 }
 
-static void add_guard_error(struct validator *c, const struct guard_walk *w, enum err e,
+static void add_guard_error(struct validator *c, const struct guard_iterator *w, enum err e,
                             const char *why)
 {
     const struct impact_value *v = w->value;
@@ -349,7 +348,7 @@ static const char *rollout_advice(const struct validator *c, const struct impact
            "use now=true, which needs the verb approve";
 }
 
-static void require_rollout(struct validator *c, const struct guard_walk *w)
+static void require_rollout(struct validator *c, const struct guard_iterator *w)
 {
     const struct impact_value *v = w->value;
     if (c->consent->rollout || c->consent->as_draft ||
@@ -365,7 +364,7 @@ static void require_rollout(struct validator *c, const struct guard_walk *w)
     add_guard_error(c, w, ERR_GUARD_ROLLOUT, rollout_advice(c, v));
 }
 
-static void enforce_guard(struct validator *c, const struct guard_walk *w)
+static void enforce_guard(struct validator *c, const struct guard_iterator *w)
 {
     const struct impact_value *v = w->value;
     const struct guard *g = &w->guard;
@@ -475,19 +474,19 @@ static void enforce_schema(struct validator *c, const struct impact_value *v, st
 static void enforce_schemas(struct validator *c, const struct impact_value *v)
 {
     struct span source = v->source[IMPACT_AFTER];
-    struct rule_walk walk = { .key = v->name };
+    struct rule_iterator walk = { .key = v->name };
     if (v->kind != LINK_CONFIG || !source.len || c->faults->more ||
         (!v->change && span_equal(source, v->source[IMPACT_BEFORE])))
         return;
     if (span_equal(source, v->cause) && ((v->direct && !c->consent->judged) ||
                                          !resolve_has_references(v->stored[IMPACT_AFTER].value)))
         return; /* check_config has already validated this value as part of the write */
-    while (!c->impact.over && config_next_schema_or_guard_name_for_key(&walk)) {
+    while (!c->impact.over && config_rule_iterator_next(&walk)) {
         const struct kv_version *rule = config_rule_find(c->kv, KEYS_SCHEMA, walk.name, c->scratch);
         impact_charge_work_budget(&c->impact, IMPACT_LOOKUP_COST);
         if (!rule || batch_has_checked(c, rule, source))
             continue;
-        if (schema_author_is_caller_with_limited_read(&c->impact, rule) &&
+        if (schema_author_is_restricted_caller(&c->impact, rule) &&
             schema_validation_would_leak_value(&c->impact, v, c->scratch))
             refuse_schema_author(c, v);
         else if (v->change)
@@ -504,7 +503,7 @@ static void check_new_leases(struct validator *c, size_t from, size_t to)
                           .ignore_values = true };
     impact_compute(&all, from, to);
     for (const struct impact_value *v = all.values; v && !all.over; v = v->next) {
-        struct guard_walk w = { .impact = &all, .value = v, .arena = c->scratch };
+        struct guard_iterator w = { .impact = &all, .value = v, .arena = c->scratch };
         bool refuses = false;
         while (!refuses && guard_walk_next(&w))
             refuses = w.guard.refuse_raw;
@@ -539,7 +538,7 @@ static const struct rollout_set *other_rollouts(struct validator *c)
     return others;
 }
 
-static bool find_review_guard(struct guard_walk *w)
+static bool find_review_guard(struct guard_iterator *w)
 {
     while (guard_walk_next(w))
         if (w->guard.approvals || w->guard.rollout)
@@ -553,7 +552,7 @@ static void on_staged_reader(void *context, const struct rollout *r, struct impa
                              const struct impact_value *v)
 {
     struct validator *c = context;
-    struct guard_walk w = { .impact = staged, .value = v, .arena = staged->arena };
+    struct guard_iterator w = { .impact = staged, .value = v, .arena = staged->arena };
     if (c->err != ERR_OK || !find_review_guard(&w))
         return;
     struct config_error f = { .message = arena_format_span(
@@ -578,7 +577,7 @@ static void add_staged_error(struct validator *c, enum err e, const struct rollo
 static void on_staged_config(void *context, const struct staged_config *x)
 {
     struct validator *c = context;
-    struct rule_walk walk = { .key = x->value->name };
+    struct rule_iterator walk = { .key = x->value->name };
     enum err before = x->err[IMPACT_BEFORE], after = x->err[IMPACT_AFTER];
     if (c->err != ERR_OK || after == ERR_NOT_FOUND)
         return;
@@ -588,12 +587,12 @@ static void on_staged_config(void *context, const struct staged_config *x)
             add_staged_error(c, ERR_ROLLOUT_OVERLAPS, x->rollout, "a reference would not resolve");
         return;
     }
-    while (c->schemas && c->err == ERR_OK && config_next_schema_or_guard_name_for_key(&walk)) {
+    while (c->schemas && c->err == ERR_OK && config_rule_iterator_next(&walk)) {
         const struct kv_version *rule = config_rule_find(c->kv, KEYS_SCHEMA, walk.name, c->scratch);
         const struct schema *schema = rule ? get_schema(c, rule) : NULL;
         if (!schema)
             continue;
-        if (x->hidden && schema_author_is_caller_with_limited_read(&c->impact, rule))
+        if (x->hidden && schema_author_is_restricted_caller(&c->impact, rule))
             refuse_schema_author(c, x->value);
         else if (is_invalid(c, schema, x->read[IMPACT_AFTER]) &&
                  (before != ERR_OK || !is_invalid(c, schema, x->read[IMPACT_BEFORE])))
@@ -619,10 +618,10 @@ static void check_new_rollouts(struct validator *c, size_t from, size_t to)
         return;
     impact_compute(&all, from, to);
     for (const struct impact_value *v = all.values; v && !all.over; v = v->next) {
-        struct guard_walk w = { .impact = &all, .value = v, .arena = c->scratch };
+        struct guard_iterator w = { .impact = &all, .value = v, .arena = c->scratch };
         bool guarded = find_review_guard(&w);
         const struct rollout *r =
-            guarded ? impact_find_rollout_of_new_dependency(&all, v, c->scratch) : NULL;
+            guarded ? impact_find_rollout_changing_dependency(&all, v, c->scratch) : NULL;
         const struct rollout *hidden = NULL;
         if (guarded && c->err == ERR_OK && !(c->consent->rollout && c->consent->accepted))
             hidden = impact_find_conflicting_rollout(&c->impact, &all, v, c->scratch);
@@ -637,11 +636,11 @@ static void check_new_rollouts(struct validator *c, size_t from, size_t to)
         arena_reset(c->scratch);
     }
     if (c->guards)
-        impact_for_each_rollout_dependent(&all, on_staged_reader, c);
-    const struct rollout *user = impact_find_rollout_with_broken_flag(&all, c->scratch);
+        impact_for_each_value_changed_via_rollout(&all, on_staged_reader, c);
+    const struct rollout *user = impact_find_rollout_broken_by_write(&all, c->scratch);
     if (user && !c->consent->forced)
         add_staged_error(c, ERR_ROLLOUT_OVERLAPS, user, "a flag's shared rule would fail");
-    impact_for_each_rollout_config(&c->impact, &all, on_staged_config, c);
+    impact_for_each_config_shared_with_rollout(&c->impact, &all, on_staged_config, c);
 }
 
 static bool must_check_rollouts(const struct validator *c)
@@ -667,7 +666,7 @@ static void check_impact(struct validator *c, size_t from, size_t to)
         impact_compute(m, from, to);
     }
     for (const struct impact_value *v = m->values; v && !m->over; v = v->next) {
-        struct guard_walk w = { .impact = m, .value = v, .arena = c->scratch };
+        struct guard_iterator w = { .impact = m, .value = v, .arena = c->scratch };
         while (c->guards && guard_walk_next(&w))
             enforce_guard(c, &w);
         if (c->schemas && !v->spring)
@@ -709,7 +708,7 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
 {
     size_t n = txn->n_compares, fixed = CONFIG_RULE_COMPARES, more = 0;
     bool fenced = c->world->guards_11 && (c->guards || c->schemas);
-    bool links = prerequisite_checker_must_fence_other_writes(c->prerequisites);
+    bool links = prerequisite_checker_needs_fence_key(c->prerequisites);
     struct kv_compare ranges[CONFIG_RULE_COMPARES + 1 + PARENT_COMPARES_MAX];
     ranges[0] = config_build_prefix_unchanged_compare(c->kv, KEYS_SCHEMA);
     ranges[1] = config_build_prefix_unchanged_compare(c->kv, KEYS_GUARD);
@@ -732,7 +731,7 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
         memcpy(all, txn->compares, n * sizeof(*all));
     memcpy(all + n, ranges, fixed * sizeof(*all));
     if (fenced) {
-        more = impact_build_conflict_compares(&c->impact, txn, all + n + fixed, room, c->arena);
+        more = impact_build_txn_compares(&c->impact, txn, all + n + fixed, room, c->arena);
     } else if (!read_set_build_compares(&c->seen, c->world, c->kv, all + n + fixed, room, &more)) {
         struct span text = SPAN("what it refers to is too much to be watched while "
                                 "it is written: write fewer configs at once");
@@ -770,7 +769,7 @@ static void check_active_rollout(struct validator *c, const struct kv_op *op, st
     if (!r || (op->type == KV_OP_PUT && span_starts(key, keys_prefix(KEYS_FLAG)) &&
                flagset_is_flag_switched_off(op->put.value, c->scratch)))
         return;
-    if (meant->now && rollout_may_be_bypassed_by_caller(r, key, c->world, c->kv, c->scratch))
+    if (meant->now && rollout_caller_may_bypass(r, key, c->world, c->kv, c->scratch))
         return;
     rollout_split_key(key, &f.environment, &f.key);
     f.message = arena_format_span(
@@ -865,7 +864,8 @@ static void validator_open(struct validator *c, const struct kv *kv, const struc
     c->dangling = (struct dangling_refs_search){
         .world = c->world, .kv = kv, .txn = txn, .tell = on_dangling_reference, .context = c
     };
-    c->resolving = (struct resolving){ .world = c->world, .kv = kv, .txn = txn, .seen = &c->seen };
+    c->resolving =
+        (struct resolve_context){ .world = c->world, .kv = kv, .txn = txn, .seen = &c->seen };
     c->impact = (struct impact){ .world = c->world, .kv = kv, .txn = txn, .arena = &c->kept };
     c->cycles = NULL;
     c->prerequisites = NULL;
@@ -885,13 +885,13 @@ static void validator_close(struct validator *c)
     arena_close(&c->kept);
 }
 
-enum err config_validate_txn(const struct config_callbacks *world,
-                             const struct config_write_options *consent, const struct kv *kv,
-                             struct kv_txn *txn, struct arena *arena, struct kv_txn *guards,
-                             struct config_errors *faults)
+enum err config_validate_txn(const struct config_callbacks *cb,
+                             const struct config_write_options *options, const struct kv *kv,
+                             struct kv_txn *txn, struct arena *arena, struct kv_txn *compares,
+                             struct config_errors *errors)
 {
     struct arena scratch;
-    struct validator c = { .world = world, .consent = consent, .arena = arena, .faults = faults };
+    struct validator c = { .world = cb, .consent = options, .arena = arena, .faults = errors };
     bool configs = false, go_on = true;
     validator_open(&c, kv, txn, &scratch);
     for (size_t i = 0; i < txn->n_success && go_on; i++) {
@@ -902,18 +902,18 @@ enum err config_validate_txn(const struct config_callbacks *world,
         check_impact(&c, 0, txn->n_success);
     check_deleted(&c);
     report_reach(&c);
-    enum err e = c.err == ERR_OK && configs && guards ? add_compares(&c, txn, guards) : c.err;
+    enum err e = c.err == ERR_OK && configs && compares ? add_compares(&c, txn, compares) : c.err;
     validator_close(&c);
     return e;
 }
 
-enum err config_check_guards(const struct config_callbacks *world,
-                             const struct config_write_options *consent, const struct kv *kv,
-                             struct kv_op op, struct arena *arena, struct config_errors *faults)
+enum err config_check_guards(const struct config_callbacks *cb,
+                             const struct config_write_options *options, const struct kv *kv,
+                             struct kv_op op, struct arena *arena, struct config_errors *errors)
 {
     struct arena scratch;
     struct kv_txn txn = { .success = &op, .n_success = 1 };
-    struct validator c = { .world = world, .consent = consent, .arena = arena, .faults = faults };
+    struct validator c = { .world = cb, .consent = options, .arena = arena, .faults = errors };
     bool puts = op.type == KV_OP_PUT;
     CHECK(puts || op.type == KV_OP_DELETE);
     if (puts)
@@ -935,15 +935,15 @@ struct review {
     size_t at;
 };
 
-struct review *config_validator_open(const struct config_callbacks *world,
-                                     const struct config_write_options *consent,
-                                     const struct kv_txn *all, struct arena *arena,
-                                     struct config_errors *faults)
+struct review *config_validator_open(const struct config_callbacks *cb,
+                                     const struct config_write_options *options,
+                                     const struct kv_txn *txn, struct arena *arena,
+                                     struct config_errors *errors)
 {
     struct review *r = ARENA_NEW(arena, struct review);
     r->checking =
-        (struct validator){ .world = world, .consent = consent, .arena = arena, .faults = faults };
-    r->all = all;
+        (struct validator){ .world = cb, .consent = options, .arena = arena, .faults = errors };
+    r->all = txn;
     return r;
 }
 
@@ -975,21 +975,21 @@ void config_validator_close(struct review *r)
     CHECK(r->at <= r->all->n_success); /* nothing to free: the arena owns the memory */
 }
 
-void config_validate_request(const struct config_callbacks *world,
-                             const struct config_write_options *consent,
+void config_validate_request(const struct config_callbacks *cb,
+                             const struct config_write_options *options,
                              const struct change_set *set, bool dry_run, const struct kv *kv,
-                             struct request *r, struct arena *arena, struct kv_txn *guards,
-                             struct outcome *out)
+                             struct request *r, struct arena *arena, struct kv_txn *compares,
+                             struct change_outcome *out)
 {
-    *out = (struct outcome){ .kind = OUTCOME_WRITES, .version = -1, .set = set };
-    *guards = (struct kv_txn){ 0 };
-    enum err e = config_validate_txn(world, consent, kv, &r->txn, arena, guards, &out->faults);
+    *out = (struct change_outcome){ .kind = OUTCOME_WRITES, .version = -1, .set = set };
+    *compares = (struct kv_txn){ 0 };
+    enum err e = config_validate_txn(cb, options, kv, &r->txn, arena, compares, &out->faults);
     if (e == ERR_OK && !dry_run)
         return;
-    enum err may = world->permits ? world->permits(world->context, r) : ERR_OK;
-    if (may == ERR_OK && e == ERR_OK && world->would)
-        may = world->would(world->context, r);
-    if (may == ERR_PERMISSION_DENIED && consent->as_draft && set)
+    enum err may = cb->permits ? cb->permits(cb->context, r) : ERR_OK;
+    if (may == ERR_OK && e == ERR_OK && cb->would)
+        may = cb->would(cb->context, r);
+    if (may == ERR_PERMISSION_DENIED && options->as_draft && set)
         may = draft_authorize_propose(set, SPAN_NONE);
     out->kind = may != ERR_OK ? OUTCOME_REFUSED /* denied callers see no schema errors */
                 : e != ERR_OK ? OUTCOME_RULE_VIOLATED

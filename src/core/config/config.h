@@ -47,9 +47,10 @@ void config_split_key(struct span full, struct span *environment, struct span *k
 bool config_type_parse(const struct jdoc *name, uint8_t *type);
 bool config_value_is_text(struct span value, uint8_t type);
 /* Converts a JSON value to the bytes and the type to store. If type is NULL, it is inferred from
- * the value. On failure, *member names the bad field ("value" or "type") and *detail says why. */
+ * the value. On failure, *error_field names the bad field ("value" or "type") and *detail says
+ * why. */
 bool config_value_from_json(const struct jdoc *value, const struct jdoc *type, struct arena *arena,
-                            struct span *out, uint8_t *kind, const char **member,
+                            struct span *out, uint8_t *out_type, const char **error_field,
                             const char **detail);
 void config_write_json(struct jsonw *w, const struct jdoc *v); /* Writes a parsed tree as JSON. */
 /* Writes a stored value as JSON. Bytes that are not valid UTF-8 are written in base64. */
@@ -59,7 +60,7 @@ void config_write_value_and_type(struct jsonw *w, struct span value, uint8_t typ
 /* Parses a stored value into the tree that schemas validate, allocated in the arena. Errors:
  * ERR_BODY_NOT_JSON, ERR_BODY_TOO_LARGE. */
 enum err config_value_parse(struct span value, uint8_t type, struct arena *arena, struct jdoc **out,
-                            struct jdoc_fault *fault) MUST_CHECK;
+                            struct jdoc_fault *error) MUST_CHECK;
 
 /* ---- environments ----
  *
@@ -75,16 +76,15 @@ size_t environment_load_ancestry(const struct kv *kv, struct span name, int64_t 
                                  struct arena *arena, struct span *out);
 /* True if the records of these environments can still be read at `revision`; false if they have
  * been compacted. */
-bool environment_ancestry_readable_at_revision(const struct kv *kv, int64_t revision,
-                                               struct arena *arena, const struct span *chain,
-                                               size_t n);
+bool environment_ancestry_is_uncompacted(const struct kv *kv, int64_t revision, struct arena *arena,
+                                         const struct span *chain, size_t n);
 /* Fills out with the environment and its current ancestors, nearest first, and returns their
  * number. core/flagset needs this signature. */
 size_t environment_load_current_ancestry(const struct kv *kv, struct span name, struct arena *arena,
                                          struct span out[ENVIRONMENT_LEVELS_MAX]);
-/* True if environment `name` inherits the key from its ancestor `from`, that is, no nearer
+/* True if environment `name` inherits the key from `ancestor`, that is, no nearer
  * environment defines the key. */
-bool environment_inherits_key(const struct kv *kv, struct span name, struct span from,
+bool environment_inherits_key(const struct kv *kv, struct span name, struct span ancestor,
                               struct span key, struct arena *arena);
 /* Returns the key of the environment's record. */
 struct span environment_record_key(struct arena *arena, struct span name);
@@ -96,12 +96,12 @@ bool environment_iterate_names(const struct kv *kv, struct span *from, struct ar
                                struct span *name);
 /* Builds the transaction that sets an environment's parent (empty for none). Errors:
  * ERR_ENVIRONMENTS, ERR_CYCLE. */
-enum err environment_build_put_txn(const struct links *links, const struct kv *kv, struct span name,
-                                   struct span parent, struct arena *arena, struct kv_txn *out,
-                                   const char **detail) MUST_CHECK;
+enum err environment_build_put_txn(const struct links *references, const struct kv *kv,
+                                   struct span name, struct span parent, struct arena *arena,
+                                   struct kv_txn *out, const char **detail) MUST_CHECK;
 /* Builds the transaction that deletes an environment's record. Returns ERR_REFERRED if other
  * environments inherit from it and forced is false. */
-enum err environment_build_delete_txn(const struct links *links, const struct kv *kv,
+enum err environment_build_delete_txn(const struct links *references, const struct kv *kv,
                                       struct span name, bool forced, struct arena *arena,
                                       struct kv_txn *out, const char **detail) MUST_CHECK;
 
@@ -218,7 +218,7 @@ struct config_errors {
     /* if a guard refuses the write: the affected environments and guards, as JSON */
     struct span reaches;
 };
-void config_error_add(struct config_errors *faults, const struct config_error *fault,
+void config_error_add(struct config_errors *errors, const struct config_error *error,
                       struct arena *arena);
 
 /* ---- config schemas, compiled on first use ---- */
@@ -244,7 +244,7 @@ struct schema_validation_result {
     bool complete;               /* true if every matching config was examined */
     struct config_errors faults; /* a sample of the errors */
 };
-void schema_validate_existing_configs(const struct config_callbacks *world, const struct kv *kv,
+void schema_validate_existing_configs(const struct config_callbacks *callbacks, const struct kv *kv,
                                       struct span name, struct span text, struct arena *arena,
                                       struct schema_validation_result *out);
 
@@ -255,7 +255,7 @@ void schema_validate_existing_configs(const struct config_callbacks *world, cons
  * satisfy every rule whose name matches it. */
 
 enum { RULES_MAX = 1000 /* maximum number of schemas, and separately of guards */ };
-struct span config_build_schema_or_guard_key(enum keys_name kind, struct span name,
+struct span config_build_schema_or_guard_key(enum keys_prefix_id kind, struct span name,
                                              struct arena *arena);
 
 /* ---- references ----
@@ -264,7 +264,7 @@ struct span config_build_schema_or_guard_key(enum keys_name kind, struct span na
  * replaced by the value they name. "$${" is an escaped "${". */
 
 struct read_set;
-struct resolving {
+struct resolve_context {
     const struct config_callbacks *world;
     const struct kv *kv;
     struct arena *arena;
@@ -303,18 +303,18 @@ bool resolve_has_references(struct span value);
 /* Resolves the references in the value of a store key, as seen from the environment. Errors:
  * ERR_REFERENCE_INVALID, ERR_REFERENCE_UNKNOWN, ERR_REFERENCE_LIMIT, ERR_CYCLE,
  * ERR_PERMISSION_DENIED, and those of reading a secret. */
-enum err resolve(struct resolving *r, struct span key, struct span environment, struct span value,
-                 uint8_t type, struct span *out) MUST_CHECK;
+enum err resolve(struct resolve_context *r, struct span key, struct span environment,
+                 struct span value, uint8_t type, struct span *out) MUST_CHECK;
 /* Finishes computing r->template_hash after resolve() stopped at a secret that it could not read
  * (needs_secret is set). The hash is the same as if all secrets were readable. Returns false if
  * another reference, not to a secret, is broken too. */
-bool resolve_complete_template_hash(struct resolving *r, struct span key, struct span environment,
-                                    struct span value, uint8_t type);
+bool resolve_complete_template_hash(struct resolve_context *r, struct span key,
+                                    struct span environment, struct span value, uint8_t type);
 /* Resets the limits for the next config of a response. Returns the work done since the last call,
  * in bytes, so that the caller can limit the response as a whole. */
-size_t resolve_reset_limits(struct resolving *r);
+size_t resolve_reset_limits(struct resolve_context *r);
 /* Returns "config KEY in environment NAME cannot be resolved: ..." for the last failure. */
-const char *resolve_error_message(const struct resolving *r, struct span key,
+const char *resolve_error_message(const struct resolve_context *r, struct span key,
                                   struct span environment, struct arena *arena);
 
 /* An in-memory index of references: from configs to configs and secrets, and from flags to flags
@@ -442,7 +442,7 @@ struct change_set {
 };
 
 /* The result of planning a change set. */
-struct outcome {
+struct change_outcome {
     enum {
         OUTCOME_WRITES,        /* the change set's transaction must be proposed */
         OUTCOME_LARGE,         /* too large for one transaction; must be written as a batch */
@@ -463,9 +463,9 @@ void change_set_init(struct change_set *c, struct arena *arena);
 /* Records an error. Errors beyond CHANGE_FAULTS_MAX are dropped. */
 void change_set_add_error(struct change_set *c, enum err e, struct span pointer,
                           const char *detail);
-/* Returns the JSON Pointer "<list_at>/<at>/<member>". The last part is omitted if member is
+/* Returns the JSON Pointer "<list_at>/<index>/<field>". The last part is omitted if field is
  * NULL. */
-struct span change_format_json_pointer(const struct change_set *c, size_t at, const char *member,
+struct span change_format_json_pointer(const struct change_set *c, size_t index, const char *field,
                                        struct arena *arena);
 /* Parses c->list into items. Invalid items are recorded as errors, which are reported after the
  * keys have been read. */
@@ -488,10 +488,10 @@ bool change_set_exceeds_one_txn(const struct change_set *c);
 /* Runs all stages: plans the changes (or performs the draft action), drops those that have no
  * effect, and builds the transaction. */
 void change_set_plan_and_build_txn(struct change_set *c, const struct kv *kv, struct arena *arena,
-                                   struct outcome *out);
+                                   struct change_outcome *out);
 
 /* Returns the change log of this version, or an empty span if none was given. */
-struct span change_log_get_for_key_version(const struct kv *kv, const struct kv_version *v);
+struct span change_log_get_message(const struct kv *kv, const struct kv_version *v);
 /* Returns the put that records a change log. It belongs in the transaction that changes the key,
  * which must start with "confman/". */
 struct kv_op change_log_build_put_op(struct span key, struct span why, struct arena *arena);
@@ -536,7 +536,7 @@ enum err change_set_plan_import(struct change_set *c, const struct kv *kv,
 struct span import_get_target_key_prefix(const struct change_set *c, struct arena *arena);
 /* True if an import in the mode "replace" must not delete this name, which is relative to the
  * import's prefix. */
-bool import_replace_mode_must_keep_key(const struct import *m, struct span name);
+bool import_key_is_protected_from_deletion(const struct import *m, struct span name);
 /* Converts the file to items sorted by key, without reading the store. */
 void import_convert_to_changes(struct change_set *c, struct arena *arena);
 
@@ -594,14 +594,14 @@ struct batch {
 /* A batch has three kinds of keys: its main record (the head), its pending steps and its completed
  * steps. batch_key_range returns the keys of one kind for one batch. With BATCH_HEAD and id 0, it
  * returns the heads of all batches. */
-enum batch_place { BATCH_HEAD, BATCH_OPEN, BATCH_DONE_KEYS };
-struct kv_range batch_key_range(enum batch_place place, int64_t id, struct arena *arena);
+enum batch_key_kind { BATCH_HEAD, BATCH_OPEN, BATCH_DONE_KEYS };
+struct kv_range batch_key_range(enum batch_key_kind kind, int64_t id, struct arena *arena);
 bool batch_find(const struct kv *kv, int64_t id, struct arena *arena, struct batch *out);
 /* Lists up to limit batches with an id below `before` (0 for all), newest first. Returns the
  * count. */
 size_t batch_list(const struct kv *kv, int64_t before, size_t limit, struct arena *arena,
                   struct batch *out);
-int64_t batch_next_id(const struct config_callbacks *world, const struct kv *kv,
+int64_t batch_next_id(const struct config_callbacks *callbacks, const struct kv *kv,
                       struct arena *arena);
 /* Returns the key prefix that an import, an undo or the rollback of a prefix works on. */
 struct span batch_scope_of_change_set(const struct change_set *c, const struct kv *kv,
@@ -655,7 +655,7 @@ void batch_planner_sort_changes(struct batch_planner *g);
 /* Validates `budget` more items, each as if the whole set were applied, and sets *more if items
  * remain. Returns the errors of config_validate_txn and of the permits callback. */
 enum err batch_planner_validate(struct batch_planner *g, const struct kv *kv, size_t budget,
-                                struct config_errors *faults, bool *more) MUST_CHECK;
+                                struct config_errors *errors, bool *more) MUST_CHECK;
 void batch_planner_close(struct batch_planner *g);
 
 /* ---- validating a write ---- */
@@ -664,25 +664,25 @@ void batch_planner_close(struct batch_planner *g);
  * Guards and schemas apply to every value that the write affects, also through inheritance or
  * references.
  *
- * Adds compares, up to KV_OPS_MAX in total, that fail if the state it read has changed. *guards is
- * set to the added compares, which live in the arena; if guards is NULL, none are added. It may
- * also append a put of the key "confman/fence" (see fence.c).
+ * Adds compares, up to KV_OPS_MAX in total, that fail if the state it read has changed. *compares
+ * is set to the added compares, which live in the arena; if it is NULL, none are added. It may also
+ * append a put of the key "confman/fence" (see fence.c).
  *
  * Errors: ERR_SCHEMA_VIOLATED, ERR_SCHEMA_STEPS, ERR_SCHEMA_INVALID, ERR_GUARD_INVALID,
  * ERR_RULES_TOO_MANY, ERR_BODY_NOT_JSON, ERR_BODY_TOO_LARGE, ERR_GUARD_SIZE, ERR_GUARD_DELETES,
  * ERR_GUARD_APPROVALS, ERR_GUARD_ROLLOUT, ERR_REFERRED, and reference errors. The details are in
- * faults. */
-enum err config_validate_txn(const struct config_callbacks *world,
-                             const struct config_write_options *consent, const struct kv *kv,
-                             struct kv_txn *txn, struct arena *arena, struct kv_txn *guards,
-                             struct config_errors *faults) MUST_CHECK;
+ * errors. */
+enum err config_validate_txn(const struct config_callbacks *cb,
+                             const struct config_write_options *options, const struct kv *kv,
+                             struct kv_txn *txn, struct arena *arena, struct kv_txn *compares,
+                             struct config_errors *errors) MUST_CHECK;
 /* Runs config_validate_txn on a request before it is proposed. set is the request's change set, or
  * NULL. For a dry run it also checks permissions and quotas. */
-void config_validate_request(const struct config_callbacks *world,
-                             const struct config_write_options *consent,
+void config_validate_request(const struct config_callbacks *cb,
+                             const struct config_write_options *options,
                              const struct change_set *set, bool dry_run, const struct kv *kv,
-                             struct request *r, struct arena *arena, struct kv_txn *guards,
-                             struct outcome *out);
+                             struct request *r, struct arena *arena, struct kv_txn *compares,
+                             struct change_outcome *out);
 
 /* True if `key` is a schema that the caller may not change because of a guard. If a guard requires
  * approvals or a rollout for the schema's configs in some environment, changing the schema needs
@@ -691,23 +691,22 @@ bool guard_forbids_schema_change(const struct config_callbacks *world, const str
                                  struct span key, struct arena *arena, struct config_error *out);
 /*
  * Checks one put or delete against guards only, skipping the other checks of config_validate_txn. A
- * put counts as a change to an unknown value. The first entry of `faults` describes the returned
+ * put counts as a change to an unknown value. The first entry of `errors` describes the returned
  * error.
  */
-enum err config_check_guards(const struct config_callbacks *world,
-                             const struct config_write_options *consent, const struct kv *kv,
+enum err config_check_guards(const struct config_callbacks *cb,
+                             const struct config_write_options *options, const struct kv *kv,
                              struct kv_op op, struct arena *arena,
-                             struct config_errors *faults) MUST_CHECK;
+                             struct config_errors *errors) MUST_CHECK;
 /*
  * Finds a guard that forbids raw (key-value API) writes of the key, directly or through a value
  * that depends on it. Only guards that the caller can see are considered.
  */
-bool guard_find_one_forbidding_raw_kv_write(const struct config_callbacks *world,
-                                            const struct kv *kv, struct span key,
-                                            struct arena *arena, struct span *name);
+bool guard_forbids_raw_write(const struct config_callbacks *callbacks, const struct kv *kv,
+                             struct span key, struct arena *arena, struct span *guard_name);
 
 /* Writes the JSON field "reaches": the environments and guards that the transaction affects. */
-void config_write_txn_impact_json(struct jsonw *w, const struct config_callbacks *world,
+void config_write_txn_impact_json(struct jsonw *w, const struct config_callbacks *callbacks,
                                   const struct kv *kv, const struct kv_txn *txn,
                                   struct arena *arena);
 /* Writes the JSON field "reaches": the environments and guards that the change set affects. */
@@ -721,7 +720,7 @@ bool guard_can_apply_to_raw_write(const struct kv *kv, const struct request *r);
  * True if a raw (key-value API) write touches a config, flag or environment, and some guard has
  * "refuse_raw" set.
  */
-bool guard_raw_write_needs_check(const struct links *links, const struct kv *kv,
+bool guard_raw_write_needs_check(const struct links *references, const struct kv *kv,
                                  const struct request *r);
 /* Returns the names of the guards that lack "refuse_raw". The names point into the store. */
 const struct span *guard_list_allowing_raw(const struct kv *kv, struct arena *arena, size_t *n);
@@ -730,7 +729,7 @@ enum guard_raw_verdict { GUARD_RAW_ALLOWED, GUARD_RAW_OVERRIDDEN, GUARD_RAW_REFU
  * `permits` callback is NULL, no caller may override a guard. If `fence` is not NULL, it receives
  * the compares that must still hold when the write is applied. They point into the arena and into
  * r. */
-enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *world,
+enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *callbacks,
                                              const struct kv *kv, const struct request *r,
                                              struct request_fence *fence, struct arena *arena);
 
@@ -738,7 +737,7 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *worl
  * Returns ERR_PERMISSION_DENIED if a raw (key-value API) write adds a prerequisite or shared rule
  * that the caller is not allowed to read.
  */
-enum err flag_prerequisites_authorize_raw_kv_write(const struct config_callbacks *world,
+enum err flag_prerequisites_authorize_raw_kv_write(const struct config_callbacks *callbacks,
                                                    const struct kv *kv, const struct request *r,
                                                    struct alloc *alloc) MUST_CHECK;
 
@@ -834,13 +833,14 @@ struct span draft_key(struct arena *arena, int64_t id, const char *suffix);
 bool draft_find(const struct kv *kv, int64_t id, struct arena *arena, struct draft *out);
 /* Finds the requested draft and checks its preconditions. On false, out holds the error. */
 bool draft_find_requested(const struct change_set *c, const struct kv *kv, struct arena *arena,
-                          struct draft *found, struct outcome *out);
+                          struct draft *found, struct change_outcome *out);
 /* Loads the draft's comments and reviews, oldest first. */
 void draft_load_events(const struct kv *kv, struct draft *d, struct arena *arena);
 struct span draft_author(const struct kv *kv, const struct kv_version *v);
-/* Writes the field "earlier_authors": the authors of the draft's earlier edits, plus `added` if
- * that is not empty. Writes nothing if there are none. */
-void draft_write_earlier_authors_json(struct jsonw *w, const struct draft *d, struct span added);
+/* Writes the field "earlier_authors": the authors of the draft's earlier edits, plus `extra_author`
+ * if that is not empty. Writes nothing if there are none. */
+void draft_write_earlier_authors_json(struct jsonw *w, const struct draft *d,
+                                      struct span extra_author);
 struct span draft_state_name(enum draft_state s);
 /* Parses the draft's changes into c's items, in their original order. */
 void draft_parse_changes(struct change_set *c, const struct draft *d, struct arena *arena);
@@ -857,16 +857,16 @@ enum err draft_authorize_view(const struct change_set *c, const struct draft *d,
 /* Checks that the caller can propose, approve or publish a draft that changes only this key.
  * DRAFT_APPROVE also succeeds if a guard requires a rollout for the key and the caller can approve
  * that rollout's waves. */
-enum err draft_authorize_key(const struct config_callbacks *world, const struct kv *kv,
+enum err draft_authorize_key(const struct config_callbacks *callbacks, const struct kv *kv,
                              enum draft_verb verb, struct span key, struct arena *arena) MUST_CHECK;
 /* Says whether the caller can approve the waves of a rollout of this key. The result is
  * WAVES_UNGUARDED if no guard requires a rollout for the key. */
 enum wave_approval { WAVES_UNGUARDED, WAVES_ALLOWED, WAVES_REFUSED };
-enum wave_approval rollout_get_approval_permission(const struct config_callbacks *world,
-                                                   const struct kv *kv, struct span key,
-                                                   struct arena *arena);
+enum wave_approval rollout_get_wave_approval_permission(const struct config_callbacks *callbacks,
+                                                        const struct kv *kv, struct span key,
+                                                        struct arena *arena);
 /* True if the caller's approval would count for a draft that changes only this key. */
-bool draft_caller_is_valid_approver_for_key(const struct config_callbacks *world,
+bool draft_caller_is_valid_approver_for_key(const struct config_callbacks *callbacks,
                                             const struct kv *kv, struct span key,
                                             struct arena *arena);
 /* The number of approvals that guards require for a draft's configs. */
@@ -878,12 +878,12 @@ struct draft_required_approvals {
 /* Returns the approvals that a draft needs. `c` must hold the draft's changes. */
 struct draft_required_approvals draft_required_approvals(const struct change_set *c,
                                                          const struct kv *kv, struct arena *arena);
-/* Stores the draft's valid approvals in `given`, which must hold DRAFT_EVENTS_MAX entries, and
+/* Stores the draft's valid approvals in `out`, which must hold DRAFT_EVENTS_MAX entries, and
  * returns their number. Each reviewer counts once, and must be allowed to approve changes in the
  * guarded environments. `c` must hold the draft's changes. */
 size_t draft_collect_approvals(const struct change_set *c, const struct kv *kv,
-                               const struct draft *d, bool author_too,
-                               const struct draft_event **given, struct arena *arena);
+                               const struct draft *d, bool include_author,
+                               const struct draft_event **out, struct arena *arena);
 
 /*
  * Returns the publication time of a scheduled draft as Unix time in ms, or 0 if the key is

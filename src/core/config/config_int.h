@@ -16,16 +16,16 @@ size_t environment_ancestry_after_txn(const struct kv *kv, const struct kv_txn *
 /* True if the environment whose record is `key` certainly has no child environments after the
  * transaction: it has none now, and the transaction writes no other environment's record. Returns
  * false without checking if `txn` is NULL or is a large batch. */
-bool environment_is_childless_after_txn(const struct links *links, const struct kv_txn *txn,
-                                        struct span key, struct arena *arena);
+bool environment_has_no_children_after_txn(const struct links *references, const struct kv_txn *txn,
+                                           struct span key, struct arena *arena);
 /* Checks an environment record that the transaction writes against the limits on inheritance and on
  * the number of environments. Errors: ERR_ENVIRONMENTS, ERR_CYCLE. */
-enum err environment_check_record(const struct links *links, const struct kv *kv,
+enum err environment_check_record(const struct links *references, const struct kv *kv,
                                   const struct kv_txn *txn, struct span key, struct arena *arena,
                                   const char **detail) MUST_CHECK;
 /* Returns ERR_REFERRED if the transaction deletes this environment while another one still has it
  * as its parent. *detail names the children that the caller may read. */
-enum err environment_check_deletion(const struct config_callbacks *world, const struct kv *kv,
+enum err environment_check_deletion(const struct config_callbacks *callbacks, const struct kv *kv,
                                     const struct kv_txn *txn, struct span key, struct arena *arena,
                                     const char **detail) MUST_CHECK;
 
@@ -34,7 +34,8 @@ enum err environment_check_deletion(const struct config_callbacks *world, const 
 /* Returns a compare that fails if any key under a prefix is written after the current revision,
  * including a new key. `keys` selects schemas, guards or environment records. RULES_MAX and
  * ENVIRONMENTS_MAX limit the compare's cost. */
-struct kv_compare config_build_prefix_unchanged_compare(const struct kv *kv, enum keys_name keys);
+struct kv_compare config_build_prefix_unchanged_compare(const struct kv *kv,
+                                                        enum keys_prefix_id keys);
 
 /* Number of compares that are added to a write to detect a concurrent change of schemas or guards.
  * Compares for referenced keys are not included. */
@@ -42,16 +43,16 @@ enum { CONFIG_RULE_COMPARES = 2 };
 
 /* Iterates over the names of the schemas or guards that can apply to a config key: the key itself,
  * then each prefix that ends with a slash, longest first, and finally the empty name.
- * config_next_schema_or_guard_name_for_key returns false at the end. */
-struct rule_walk {
-    struct span key, name; /* name is set by config_next_schema_or_guard_name_for_key */
+ * config_rule_iterator_next returns false at the end. */
+struct rule_iterator {
+    struct span key, name; /* name is set by config_rule_iterator_next */
     bool begun, over;
 };
-bool config_next_schema_or_guard_name_for_key(struct rule_walk *w);
+bool config_rule_iterator_next(struct rule_iterator *w);
 /* Returns the rule with this name, or NULL. kind is KEYS_SCHEMA or KEYS_GUARD. */
-const struct kv_version *config_rule_find(const struct kv *kv, enum keys_name kind,
+const struct kv_version *config_rule_find(const struct kv *kv, enum keys_prefix_id kind,
                                           struct span name, struct arena *arena);
-int64_t config_rule_count(const struct kv *kv, enum keys_name kind, struct arena *arena);
+int64_t config_rule_count(const struct kv *kv, enum keys_prefix_id kind, struct arena *arena);
 
 /* ---- schemas.c ---- */
 
@@ -162,7 +163,7 @@ bool config_lookup_after_txn(const struct kv *kv, const struct kv_txn *txn, stru
 
 /* ---- links.c ---- */
 
-enum link_kind {
+enum reference_kind {
     LINK_CONFIG,
     LINK_FLAG, /* a flag that is a prerequisite of another flag */
     LINK_RULE, /* a named targeting rule ($evaluators) that an environment's flags share */
@@ -170,7 +171,7 @@ enum link_kind {
 };
 /* Splits the store key of a config, a flag or an environment's shared flag rules. Returns false for
  * any other key. *name is empty for shared rules (LINK_RULE). */
-bool link_parse_store_key(struct span key, enum link_kind *kind, struct span *environment,
+bool link_parse_store_key(struct span key, enum reference_kind *kind, struct span *environment,
                           struct span *name);
 /* False if the definition of a flag certainly has no prerequisites and uses no shared rules. */
 bool link_flag_may_refer(struct span value);
@@ -192,7 +193,7 @@ void links_for_each_guarded_environment(const struct links *l,
  * only keys in the environment `place` are visited. If `exactly` is set, the visited keys are
  * instead those whose reference explicitly names the environment `place`. For a secret, `place` is
  * its namespace. */
-size_t links_for_each_referrer(const struct links *l, enum link_kind kind, bool exactly,
+size_t links_for_each_referrer(const struct links *l, enum reference_kind kind, bool exactly,
                                struct span place, struct span name, struct arena *arena,
                                bool (*tell)(void *context, struct span key), void *context);
 
@@ -207,7 +208,7 @@ struct fval flag_parse_prerequisites(struct span definition, struct arena *arena
  * Rules beyond the limit are not checked. If one of them selects a missing variant, the error
  * appears only when the flag is evaluated. */
 enum { VARIANT_WORK_MAX = 16 << 20 };
-struct variant_checker *variant_checker_open(const struct config_callbacks *world,
+struct variant_checker *variant_checker_open(const struct config_callbacks *callbacks,
                                              const struct kv *kv, const struct kv_txn *txn,
                                              struct arena *arena);
 void variant_checker_close(struct variant_checker *c);
@@ -225,7 +226,7 @@ struct dangling_refs_search {
     const struct kv *kv;
     const struct kv_txn *txn;
     struct arena *scratch;
-    void (*tell)(void *context, enum link_kind kind, struct span key, struct span environment,
+    void (*tell)(void *context, enum reference_kind kind, struct span key, struct span environment,
                  struct span name); /* called for each key whose reference would dangle */
     void *context;
     struct parsed_flagset *flagsets; /* parsed shared flag rules, cached in flagsets_arena */
@@ -238,7 +239,7 @@ struct dangling_refs_search {
     size_t n_told;
 };
 /* Reports the keys whose references would dangle if this target were deleted. */
-void dangling_find_references(struct dangling_refs_search *m, enum link_kind kind,
+void dangling_find_references(struct dangling_refs_search *m, enum reference_kind kind,
                               struct span environment, struct span name);
 /* Reports the flags that still use a shared targeting rule that a write removes. before and after
  * are the JSON of the environment's shared rules. Returns false if the removed rules are too many
@@ -247,7 +248,7 @@ bool dangling_check_removed_rules(struct dangling_refs_search *m, struct span en
                                   struct span before, struct span after);
 /* Fills in the error for a dangling reference. It names the referring key only if the caller is
  * allowed to read that key. */
-void dangling_build_error(const struct config_callbacks *world, enum link_kind kind,
+void dangling_build_error(const struct config_callbacks *world, enum reference_kind kind,
                           struct span key, struct span environment, struct span name,
                           struct arena *arena, struct config_error *out);
 
@@ -269,18 +270,18 @@ void change_set_drop_noops_for_publish(struct change_set *c, const struct kv *kv
                                        struct arena *arena);
 /* Builds the transaction, unless the set has errors, is empty or is too large.
  * Call change_set_drop_noops first. */
-void change_set_build_txn(struct change_set *c, struct arena *arena, struct outcome *out);
+void change_set_build_txn(struct change_set *c, struct arena *arena, struct change_outcome *out);
 /* Appends the operation for one change to ops, and another for the change log if there is one.
  * Returns the number of operations. */
 size_t change_append_kv_ops(const struct change_set *c, const struct change *x, struct arena *arena,
                             struct kv_op *ops);
-void outcome_set_error(struct outcome *out, enum err e, const char *detail);
+void outcome_set_error(struct change_outcome *out, enum err e, const char *detail);
 
 /* ---- draft.c, draft_permissions.c: authorization returns the errors of machine_permits ---- */
 
 /* Performs any draft action other than get and list. */
 void draft_perform_action(struct change_set *c, const struct kv *kv, struct arena *arena,
-                          struct outcome *out);
+                          struct change_outcome *out);
 
 /* Validates a draft as for publishing, and adds the operations that mark it as rolling out. */
 void draft_mark_rolling(struct change_set *c, struct draft *d, const struct kv *kv, int64_t rollout,
@@ -290,7 +291,7 @@ void draft_mark_rollout_ended(struct change_set *c, const struct kv *kv, int64_t
                               struct span why, struct arena *arena);
 /* True if the caller has the explicit "approve" permission on the key; write permission is not
  * enough. */
-bool draft_may_approve_key(const struct config_callbacks *world, struct span key);
+bool draft_may_approve_key(const struct config_callbacks *callbacks, struct span key);
 
 /* Checks that as_user (empty for the caller) can read every key that the change set changes. */
 enum err draft_authorize_read_of_all_keys(const struct change_set *c, struct span as_user,
@@ -319,8 +320,8 @@ enum err draft_authorize_edit(const struct change_set *c, const struct kv *kv,
 
 /* Calls the callback for each key that a completed batch step wrote. Returns false if the step's
  * record is malformed. */
-bool batch_for_each_written_key(const struct kv_version *done,
-                                void (*tell)(void *context, struct span key, bool deleted),
+bool batch_for_each_written_key(const struct kv_version *completed_step,
+                                void (*visit)(void *context, struct span key, bool deleted),
                                 void *context);
 
 /* ---- change_read.c ---- */
@@ -333,8 +334,8 @@ const char *change_parse_flag(struct span name, const struct jdoc *value, struct
 const char *flagset_validation_error(struct span text, struct arena *arena);
 const char *flag_name_validation_error(struct span name);
 /* Returns "<prefix><environment>", followed by "/<name>" if name is not empty. */
-struct span flag_build_store_key(enum keys_name keys, struct span environment, struct span name,
-                                 struct arena *arena);
+struct span flag_build_store_key(enum keys_prefix_id keys, struct span environment,
+                                 struct span name, struct arena *arena);
 
 /* ---- import.c ---- */
 
@@ -348,10 +349,10 @@ void import_keep_stored_value_if_equal(const struct import *m, const struct kv *
 /* An incremental validator that checks a large transaction against schemas, guards and references.
  * The transaction must be sorted by key and contain only puts and deletes. */
 struct review;
-struct review *config_validator_open(const struct config_callbacks *world,
+struct review *config_validator_open(const struct config_callbacks *cb,
                                      const struct config_write_options *options,
-                                     const struct kv_txn *all, struct arena *arena,
-                                     struct config_errors *faults);
+                                     const struct kv_txn *txn, struct arena *arena,
+                                     struct config_errors *errors);
 /* Validates `budget` more changes and sets *more if any remain. Each call has the same limits as a
  * single request. */
 enum err config_validator_check_next_changes(struct review *r, const struct kv *kv, size_t budget,
@@ -360,8 +361,8 @@ void config_validator_close(struct review *r);
 
 /* mesh.c: validates a service mesh config; other configs always pass. Errors: ERR_SCHEMA_VIOLATED,
  * ERR_ROUTE_NOWHERE. */
-enum err config_validate_mesh(const struct resolving *scope, bool forced, struct span key,
-                              struct span value, struct config_errors *faults, struct arena *arena);
+enum err config_validate_mesh(const struct resolve_context *scope, bool forced, struct span key,
+                              struct span value, struct config_errors *errors, struct arena *arena);
 
 /* Returns the next string value in the JSON text, with its quotes, and moves *at past it. Field
  * names are skipped. Returns an empty span if there is none. */

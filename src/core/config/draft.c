@@ -304,7 +304,7 @@ static void put_record(struct change_set *c, int64_t id, const struct draft *old
 /* ---- actions ---- */
 
 bool draft_find_requested(const struct change_set *c, const struct kv *kv, struct arena *arena,
-                          struct draft *d, struct outcome *out)
+                          struct draft *d, struct change_outcome *out)
 {
     const struct draft_request *ask = c->draft;
     if (!draft_find(kv, ask->id, arena, d)) {
@@ -378,7 +378,7 @@ static struct change_set *copy_changed_items(const struct change_set *c, const s
 
 /* Schemas and guards are checked now, so that a draft can be published once it is approved. */
 static bool validate_proposal(const struct change_set *c, const struct kv *kv, struct arena *arena,
-                              struct outcome *out)
+                              struct change_outcome *out)
 {
     struct change_set *tried = copy_changed_items(c, kv, arena);
     struct config_write_options consent = *c->consent;
@@ -418,7 +418,7 @@ static void check_may_propose(struct change_set *c, struct arena *arena)
 {
     struct change_set one = *c;
     for (size_t i = 0; i < c->n; i++) {
-        enum link_kind kind;
+        enum reference_kind kind;
         struct span environment, name, key = c->items[i].key;
         one.items = &c->items[i];
         one.n = 1;
@@ -447,7 +447,7 @@ static void check_may_propose(struct change_set *c, struct arena *arena)
 }
 
 static void propose(struct change_set *c, const struct draft *old, const struct kv *kv,
-                    struct arena *arena, struct outcome *out)
+                    struct arena *arena, struct change_outcome *out)
 {
     struct kv_range all = { .key = keys_prefix(KEYS_DRAFT), .count_only = true };
     struct kv_range_result r;
@@ -624,7 +624,7 @@ static void check_schedulable(struct change_set *c, const struct kv *kv, struct 
     struct change_set *tried = copy_changed_items(c, kv, arena);
     struct config_callbacks world = *c->world;
     struct config_write_options consent = { .forced = true, .approvals = c->consent->approvals };
-    struct outcome out;
+    struct change_outcome out;
     world.rollouts = NULL;
     change_set_build_txn(tried, arena, &out);
     if (out.kind != OUTCOME_WRITES)
@@ -679,7 +679,7 @@ static void review(struct change_set *c, struct draft *d, const struct kv *kv, b
         require_reviewer(c, kv, arena);
     struct span dependencies = SPAN_NONE;
     if (good && !c->n_faults && c->world->approval_digests) {
-        dependencies = draft_hash_new_dependency_values(c, kv, arena);
+        dependencies = draft_hash_new_dependencies(c, kv, arena);
         if (!dependencies.len)
             add_error(c, ERR_REFERENCE_LIMIT, IMPACT_OVER_MESSAGE);
     }
@@ -787,7 +787,7 @@ static void remove_draft(struct change_set *c, const struct draft *d, struct are
 }
 
 static void change_draft(struct change_set *c, struct draft *d, const struct kv *kv,
-                         struct arena *arena, struct outcome *out)
+                         struct arena *arena, struct change_outcome *out)
 {
     size_t events = 0;
     switch (c->draft->verb) {
@@ -831,7 +831,7 @@ static void change_draft(struct change_set *c, struct draft *d, const struct kv 
 }
 
 static void refuse_rolling(const struct change_set *c, const struct draft *d, struct arena *arena,
-                           struct outcome *out)
+                           struct change_outcome *out)
 {
     enum err e = draft_authorize_view(c, d, arena);
     if (e == ERR_OK)
@@ -843,7 +843,7 @@ static void refuse_rolling(const struct change_set *c, const struct draft *d, st
 /* Edits a draft in its stored environment. The keys were unknown when the request was parsed, so
  * the permission to read them is checked here. */
 static void edit_in_place(struct change_set *c, const struct draft *d, const struct kv *kv,
-                          struct arena *arena, struct outcome *out)
+                          struct arena *arena, struct change_outcome *out)
 {
     enum err e = draft_authorize_edit(c, kv, d, arena);
     c->environment = d->environment;
@@ -858,7 +858,7 @@ static void edit_in_place(struct change_set *c, const struct draft *d, const str
 }
 
 void draft_perform_action(struct change_set *c, const struct kv *kv, struct arena *arena,
-                          struct outcome *out)
+                          struct change_outcome *out)
 {
     struct draft d;
     c->n = c->n_ops = c->n_guards = c->n_faults = 0;
@@ -952,7 +952,7 @@ const char *draft_build_publish_due_txn(struct change_set *c, const struct kv *k
                                         const struct kv_version *due, struct arena *arena,
                                         struct span *author)
 {
-    struct outcome out;
+    struct change_outcome out;
     struct draft d;
     int64_t at_ms, id;
     *author = SPAN_NONE;
@@ -976,7 +976,7 @@ const char *draft_build_publish_due_txn(struct change_set *c, const struct kv *k
 void draft_build_due_failure_txn(struct change_set *c, const struct kv *kv,
                                  const struct kv_version *due, const char *why, struct arena *arena)
 {
-    struct outcome out;
+    struct change_outcome out;
     struct draft d;
     int64_t at_ms, id;
     if (due_read(kv_key(due), &at_ms, &id) && draft_find(kv, id, arena, &d) &&

@@ -21,7 +21,7 @@
 
 /* A config, flag or shared rule as one environment reads it. */
 struct dependency {
-    enum link_kind kind;
+    enum reference_kind kind;
     struct span environment, name;
     const struct impact_value *reader; /* the guarded value that has this dependency */
     struct span source; /* the store key that holds the value; empty if there is none */
@@ -74,7 +74,7 @@ static void add(struct closure *c, struct dependency d)
 }
 
 /* Adds a dependency of the current value. An empty environment means that of the current value. */
-static void add_target(struct closure *c, enum link_kind kind, struct span environment,
+static void add_target(struct closure *c, enum reference_kind kind, struct span environment,
                        struct span name)
 {
     add(c,
@@ -165,7 +165,7 @@ static void look_up(struct closure *c, struct dependency *d)
 
 static bool is_guarded(const struct closure *c, const struct impact_value *v)
 {
-    struct guard_walk w = { .impact = c->impact, .value = v, .arena = c->scratch };
+    struct guard_iterator w = { .impact = c->impact, .value = v, .arena = c->scratch };
     while (guard_walk_next(&w))
         if (c->any_guard || w.guard.approvals)
             return true;
@@ -270,8 +270,8 @@ static struct change_set effective_changes(const struct change_set *c, const str
     return changed;
 }
 
-struct span draft_hash_new_dependency_values(const struct change_set *c, const struct kv *kv,
-                                             struct arena *arena)
+struct span draft_hash_new_dependencies(const struct change_set *c, const struct kv *kv,
+                                        struct arena *arena)
 {
     struct arena kept;
     struct closure sides[2];
@@ -308,7 +308,7 @@ struct reached {
     bool over;
 };
 
-static uint64_t value_id(enum link_kind kind, struct span environment, struct span name)
+static uint64_t value_id(enum reference_kind kind, struct span environment, struct span name)
 {
     return digest_add(digest_add(0, kind, environment), 0, name);
 }
@@ -484,7 +484,7 @@ bool draft_mark_outdated_approvals(const struct change_set *c, const struct kv *
         if (!v->dependencies.len || v->edit != kv_version(d->record) || d->state == DRAFT_PUBLISHED)
             continue;
         if (!computed)
-            digest = draft_hash_new_dependency_values(c, kv, arena);
+            digest = draft_hash_new_dependencies(c, kv, arena);
         if (!computed && config_rule_count(kv, KEYS_GUARD, arena))
             guarded = find_reached(c, kv, true, arena);
         if (!computed && guarded.n_values)
@@ -645,8 +645,8 @@ static void search_rollout(struct staged_search *s, const struct rollout *r, str
     s->write->over = m.over;
 }
 
-void impact_for_each_rollout_dependent(struct impact *write, staged_reader_callback *visit,
-                                       void *context)
+void impact_for_each_value_changed_via_rollout(struct impact *write, staged_reader_callback *visit,
+                                               void *context)
 {
     struct staged_search s = { .write = write, .visit = visit, .context = context };
     struct arena arena;

@@ -35,19 +35,20 @@ static bool may_delete(const struct change_set *c, struct span as, struct span k
 }
 
 static bool has_permission(const struct change_set *c, struct span as, struct span key,
-                           enum keys_name right)
+                           enum keys_prefix_id right)
 {
     struct keys_buffer from, to;
-    return keys_map_permission_to_reserved_range(right, key, SPAN_NONE, UINT32_MAX, &from, &to) &&
+    return keys_permission_to_key_range(right, key, SPAN_NONE, UINT32_MAX, &from, &to) &&
            may_put(c, as, from.key);
 }
 
-bool draft_may_approve_key(const struct config_callbacks *world, struct span key)
+bool draft_may_approve_key(const struct config_callbacks *callbacks, struct span key)
 {
-    return has_permission(&(struct change_set){ .world = world }, SPAN_NONE, key, KEYS_APPROVE);
+    return has_permission(&(struct change_set){ .world = callbacks }, SPAN_NONE, key, KEYS_APPROVE);
 }
 
-static enum err authorize_all_keys(const struct change_set *c, struct span as, enum keys_name right)
+static enum err authorize_all_keys(const struct change_set *c, struct span as,
+                                   enum keys_prefix_id right)
 {
     bool may = true;
     for (size_t i = 0; i < c->n && may; i++) {
@@ -99,7 +100,7 @@ const char *draft_explain_missing_admin_permission(const struct change_set *c,
 
 enum err draft_authorize_propose(const struct change_set *c, struct span as)
 {
-    static const enum keys_name rights[] = { KEYS_PROPOSE, KEYS_APPROVE, KEYS_PUBLISH };
+    static const enum keys_prefix_id rights[] = { KEYS_PROPOSE, KEYS_APPROVE, KEYS_PUBLISH };
     struct span drafts = keys_prefix(KEYS_DRAFT);
     drafts.len--; /* drops the trailing slash */
     bool may = true, any = may_put(c, as, drafts);
@@ -167,18 +168,19 @@ static bool is_for_current_edit(const struct draft_event *v, const struct draft 
     return v->edit == kv_version(d->record) && draft_key_is_newer(v->stands, d->record);
 }
 
-void draft_write_earlier_authors_json(struct jsonw *w, const struct draft *d, struct span added)
+void draft_write_earlier_authors_json(struct jsonw *w, const struct draft *d,
+                                      struct span extra_author)
 {
     const struct jdoc *list = d->earlier_authors;
     uint32_t n = jdoc_is(list, JDOC_ARRAY) ? list->n : 0;
-    if (!n && !added.len)
+    if (!n && !extra_author.len)
         return;
     jsonw_put_array(w, "earlier_authors");
     for (uint32_t i = 0; i < n; i++)
         if (list->items[i].type == JDOC_STRING)
             jsonw_text(w, list->items[i].text);
-    if (added.len && !draft_json_array_contains(list, added))
-        jsonw_text(w, added);
+    if (extra_author.len && !draft_json_array_contains(list, extra_author))
+        jsonw_text(w, extra_author);
     jsonw_array_end(w);
 }
 
@@ -191,8 +193,8 @@ static bool is_author(const struct kv *kv, const struct draft *d, struct span us
 }
 
 size_t draft_collect_approvals(const struct change_set *c, const struct kv *kv,
-                               const struct draft *d, bool author_too,
-                               const struct draft_event **given, struct arena *arena)
+                               const struct draft *d, bool include_author,
+                               const struct draft_event **out, struct arena *arena)
 {
     struct guard_requirements demands = guard_find_demands(c, kv, GUARD_APPROVALS, arena);
     size_t n = 0;
@@ -201,11 +203,11 @@ size_t draft_collect_approvals(const struct change_set *c, const struct kv *kv,
     for (size_t i = 0; i < d->n_events && !demands.over; i++) {
         const struct draft_event *v = &d->events[i];
         bool counts = span_is(v->type, "approve") && is_for_current_edit(v, d) && !v->outdated &&
-                      (author_too || !is_author(kv, d, v->by));
+                      (include_author || !is_author(kv, d, v->by));
         for (size_t k = 0; k < n && counts; k++)
-            counts = !span_equal(given[k]->by, v->by);
+            counts = !span_equal(out[k]->by, v->by);
         if (counts && draft_authorize_review_of_all_keys(&demands.keys, v->by) == ERR_OK)
-            given[n++] = v;
+            out[n++] = v;
     }
     return n;
 }

@@ -131,9 +131,8 @@ size_t environment_ancestry_after_txn(const struct kv *kv, const struct kv_txn *
     return n;
 }
 
-bool environment_ancestry_readable_at_revision(const struct kv *kv, int64_t revision,
-                                               struct arena *arena, const struct span *chain,
-                                               size_t n)
+bool environment_ancestry_is_uncompacted(const struct kv *kv, int64_t revision, struct arena *arena,
+                                         const struct span *chain, size_t n)
 {
     const struct kv_version *v;
     bool known = true;
@@ -149,13 +148,13 @@ size_t environment_load_current_ancestry(const struct kv *kv, struct span name, 
     return environment_load_ancestry(kv, name, 0, arena, out);
 }
 
-bool environment_inherits_key(const struct kv *kv, struct span name, struct span from,
+bool environment_inherits_key(const struct kv *kv, struct span name, struct span ancestor,
                               struct span key, struct arena *arena)
 {
     struct span chain[ENVIRONMENT_LEVELS_MAX];
     size_t n = environment_load_ancestry(kv, name, 0, arena, chain);
     for (size_t i = 0; i < n; i++) {
-        if (span_equal(chain[i], from))
+        if (span_equal(chain[i], ancestor))
             return i > 0;
         if (kv_get(kv, config_build_store_key(arena, chain[i], key), 0))
             return false;
@@ -215,8 +214,8 @@ static struct span *names_after(const struct kv *kv, const struct kv_txn *txn, s
     return names;
 }
 
-bool environment_is_childless_after_txn(const struct links *links, const struct kv_txn *txn,
-                                        struct span key, struct arena *arena)
+bool environment_has_no_children_after_txn(const struct links *references, const struct kv_txn *txn,
+                                           struct span key, struct arena *arena)
 {
     struct span records = keys_prefix(KEYS_ENV);
     if (!txn || txn->n_success > KV_OPS_MAX)
@@ -227,19 +226,20 @@ bool environment_is_childless_after_txn(const struct links *links, const struct 
             !span_equal(op->put.key, key))
             return false;
     }
-    return !links_may_have_children(links, span_from(key, records.len), arena);
+    return !links_may_have_children(references, span_from(key, records.len), arena);
 }
 
-enum err environment_check_record(const struct links *links, const struct kv *kv,
+enum err environment_check_record(const struct links *references, const struct kv *kv,
                                   const struct kv_txn *txn, struct span key, struct arena *arena,
                                   const char **detail)
 {
     size_t n = 0;
     bool fits = kv_get(kv, key, 0) ||
                 kv_count(kv, keys_prefix(KEYS_ENV), keys_prefix_end(KEYS_ENV)) < ENVIRONMENTS_MAX;
-    const struct span *names = fits && environment_is_childless_after_txn(links, txn, key, arena)
-                                   ? NULL
-                                   : names_after(kv, txn, arena, &n);
+    const struct span *names =
+        fits && environment_has_no_children_after_txn(references, txn, key, arena)
+            ? NULL
+            : names_after(kv, txn, arena, &n);
     struct span name = span_from(key, keys_prefix(KEYS_ENV).len);
     *detail = "there would be more than 200 environments";
     if (n > ENVIRONMENTS_MAX && !kv_get(kv, key, 0))
@@ -267,13 +267,14 @@ static bool may_read_record(const struct config_callbacks *world, struct span na
     return !world->permits || world->permits(world->context, &r) == ERR_OK;
 }
 
-enum err environment_check_deletion(const struct config_callbacks *world, const struct kv *kv,
+enum err environment_check_deletion(const struct config_callbacks *callbacks, const struct kv *kv,
                                     const struct kv_txn *txn, struct span key, struct arena *arena,
                                     const char **detail)
 {
     size_t n, children = 0, listed = 0;
     struct buf b;
-    if (!kv_get(kv, key, 0) || environment_is_childless_after_txn(world->links, txn, key, arena))
+    if (!kv_get(kv, key, 0) ||
+        environment_has_no_children_after_txn(callbacks->links, txn, key, arena))
         return ERR_OK;
     const struct span *names = names_after(kv, txn, arena, &n);
     struct span name = span_from(key, keys_prefix(KEYS_ENV).len);
@@ -282,7 +283,7 @@ enum err environment_check_deletion(const struct config_callbacks *world, const 
         if (!span_equal(parent_after(kv, txn, names[i], 0, arena), name))
             continue;
         children++;
-        if (listed < CHILDREN_LISTED_MAX && may_read_record(world, names[i], arena))
+        if (listed < CHILDREN_LISTED_MAX && may_read_record(callbacks, names[i], arena))
             buf_format(&b, "%s%.*s", listed++ ? ", " : "", SPAN_ARG(names[i]));
     }
     if (!listed)
@@ -305,9 +306,9 @@ static struct kv_txn record_txn(const struct kv *kv, struct kv_op *ops, size_t n
         struct kv_txn){ .compares = unchanged, .success = ops, .n_compares = 1, .n_success = n };
 }
 
-enum err environment_build_put_txn(const struct links *links, const struct kv *kv, struct span name,
-                                   struct span parent, struct arena *arena, struct kv_txn *out,
-                                   const char **detail)
+enum err environment_build_put_txn(const struct links *references, const struct kv *kv,
+                                   struct span name, struct span parent, struct arena *arena,
+                                   struct kv_txn *out, const char **detail)
 {
     struct span key = environment_record_key(arena, name);
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, 2);
@@ -322,10 +323,10 @@ enum err environment_build_put_txn(const struct links *links, const struct kv *k
     ops[0].put.value = arena_take(arena, &b);
     ops[1] = (struct kv_op){ .type = KV_OP_RANGE, .range = { .key = key } };
     *out = record_txn(kv, ops, 2, arena);
-    return environment_check_record(links, kv, out, key, arena, detail);
+    return environment_check_record(references, kv, out, key, arena, detail);
 }
 
-enum err environment_build_delete_txn(const struct links *links, const struct kv *kv,
+enum err environment_build_delete_txn(const struct links *references, const struct kv *kv,
                                       struct span name, bool forced, struct arena *arena,
                                       struct kv_txn *out, const char **detail)
 {
@@ -333,7 +334,7 @@ enum err environment_build_delete_txn(const struct links *links, const struct kv
     *op = (struct kv_op){ .type = KV_OP_DELETE,
                           .del = { .key = environment_record_key(arena, name) } };
     *out = record_txn(kv, op, 1, arena);
-    struct config_callbacks anybody = { .links = links };
+    struct config_callbacks anybody = { .links = references };
     if (forced ||
         environment_check_deletion(&anybody, kv, out, op->del.key, arena, detail) == ERR_OK)
         return ERR_OK;

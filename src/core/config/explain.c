@@ -3,16 +3,16 @@
 #include "base/check.h"
 #include "core/config/impact.h"
 
-enum err draft_authorize_key(const struct config_callbacks *world, const struct kv *kv,
+enum err draft_authorize_key(const struct config_callbacks *callbacks, const struct kv *kv,
                              enum draft_verb verb, struct span key, struct arena *arena)
 {
-    struct change_set c = { .world = world };
+    struct change_set c = { .world = callbacks };
     *change_set_add_item(&c, arena) = (struct change){ .key = key };
     enum err e = draft_authorize_read_of_all_keys(&c, SPAN_NONE, arena);
     if (e != ERR_OK)
         return e;
     if (verb == DRAFT_APPROVE &&
-        rollout_get_approval_permission(world, kv, key, arena) == WAVES_ALLOWED)
+        rollout_get_wave_approval_permission(callbacks, kv, key, arena) == WAVES_ALLOWED)
         return ERR_OK;
     if (verb == DRAFT_APPROVE)
         return draft_authorize_reviewer(&c, kv, arena);
@@ -21,21 +21,21 @@ enum err draft_authorize_key(const struct config_callbacks *world, const struct 
                                  : draft_authorize_publish(&c);
 }
 
-bool draft_caller_is_valid_approver_for_key(const struct config_callbacks *world,
+bool draft_caller_is_valid_approver_for_key(const struct config_callbacks *callbacks,
                                             const struct kv *kv, struct span key,
                                             struct arena *arena)
 {
-    struct change_set c = { .world = world };
+    struct change_set c = { .world = callbacks };
     *change_set_add_item(&c, arena) = (struct change){ .key = key };
     struct guard_requirements demands = guard_find_demands(&c, kv, GUARD_APPROVALS, arena);
     return !demands.over && draft_authorize_review_of_all_keys(&demands.keys, SPAN_NONE) == ERR_OK;
 }
 
-enum wave_approval rollout_get_approval_permission(const struct config_callbacks *world,
-                                                   const struct kv *kv, struct span key,
-                                                   struct arena *arena)
+enum wave_approval rollout_get_wave_approval_permission(const struct config_callbacks *callbacks,
+                                                        const struct kv *kv, struct span key,
+                                                        struct arena *arena)
 {
-    struct change_set c = { .world = world };
+    struct change_set c = { .world = callbacks };
     *change_set_add_item(&c, arena) = (struct change){ .key = key };
     struct guard_requirements demands =
         guard_find_demands(&c, kv, GUARD_APPROVALS_OR_ROLLOUT, arena);
@@ -46,21 +46,20 @@ enum wave_approval rollout_get_approval_permission(const struct config_callbacks
                : WAVES_REFUSED;
 }
 
-bool guard_find_one_forbidding_raw_kv_write(const struct config_callbacks *world,
-                                            const struct kv *kv, struct span key,
-                                            struct arena *arena, struct span *name)
+bool guard_forbids_raw_write(const struct config_callbacks *callbacks, const struct kv *kv,
+                             struct span key, struct arena *arena, struct span *guard_name)
 {
     struct kv_op put = { .type = KV_OP_PUT, .put = { .key = key } };
     struct kv_txn txn = { .success = &put, .n_success = 1 };
     struct impact m = {
-        .world = world, .kv = kv, .txn = &txn, .arena = arena, .ignore_values = true
+        .world = callbacks, .kv = kv, .txn = &txn, .arena = arena, .ignore_values = true
     };
     impact_compute(&m, 0, 1);
     for (const struct impact_value *v = m.values; v; v = v->next) {
-        struct guard_walk w = { .impact = &m, .value = v, .arena = arena };
+        struct guard_iterator w = { .impact = &m, .value = v, .arena = arena };
         while (guard_walk_next(&w))
             if (w.guard.refuse_raw && guard_is_visible_to_caller(&m, &w)) {
-                *name = w.name;
+                *guard_name = w.name;
                 return true;
             }
     }

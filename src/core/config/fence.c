@@ -84,8 +84,8 @@ static size_t add_compares(const struct impact *m, struct kv_compare *out, size_
     return m->structural ? 1 + compare_reads(m, out + 1, room - 1, arena) : 1;
 }
 
-size_t impact_build_conflict_compares(const struct impact *m, struct kv_txn *txn,
-                                      struct kv_compare *out, size_t room, struct arena *arena)
+size_t impact_build_txn_compares(const struct impact *m, struct kv_txn *txn, struct kv_compare *out,
+                                 size_t capacity, struct arena *arena)
 {
     if (m->structural) {
         struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, txn->n_success + 1);
@@ -94,12 +94,12 @@ size_t impact_build_conflict_compares(const struct impact *m, struct kv_txn *txn
             (struct kv_op){ .type = KV_OP_PUT, .put = { .key = keys_prefix(KEYS_FENCE) } };
         txn->success = ops;
     }
-    return add_compares(m, out, room, arena);
+    return add_compares(m, out, capacity, arena);
 }
 
-void impact_build_raw_write_conflict_compares(const struct impact *m, struct span deleted,
-                                              struct span deleted_end, struct request_fence *out,
-                                              struct arena *arena)
+void impact_build_raw_write_compares(const struct impact *m, struct span deleted,
+                                     struct span deleted_end, struct request_fence *out,
+                                     struct arena *arena)
 {
     struct kv_compare *all = ARENA_ARRAY(arena, struct kv_compare, KV_OPS_MAX);
     size_t n = 0;

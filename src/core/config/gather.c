@@ -122,7 +122,8 @@ static bool remove_missing_step(struct batch_planner *g)
         while (at < g->n_given && span_compare(g->c->items[at].key, key) < 0)
             at++;
         bool missing = at == g->n_given || !span_equal(g->c->items[at].key, key);
-        if (missing && !import_replace_mode_must_keep_key(g->c->import, span_from(key, all.len)))
+        if (missing &&
+            !import_key_is_protected_from_deletion(g->c->import, span_from(key, all.len)))
             add_change(g, key, NULL, true);
     }
     set_cursor(g, page.next);
@@ -191,7 +192,7 @@ static bool rollback_step(struct batch_planner *g)
 static void add_conflict_error(struct batch_planner *g, struct span key)
 {
     struct span environment = SPAN_NONE, name;
-    enum link_kind kind = LINK_CONFIG;
+    enum reference_kind kind = LINK_CONFIG;
     char text[MESSAGE_MAX];
     bool known = link_parse_store_key(key, &kind, &environment, &name);
     if (!known || !name.len)
@@ -204,7 +205,7 @@ static void add_conflict_error(struct batch_planner *g, struct span key)
 
 static bool is_in_environment(struct span key, struct span environment)
 {
-    static const enum keys_name roots[] = { KEYS_CONFIG, KEYS_FLAG, KEYS_FLAGSET, KEYS_ENV };
+    static const enum keys_prefix_id roots[] = { KEYS_CONFIG, KEYS_FLAG, KEYS_FLAGSET, KEYS_ENV };
     for (size_t i = 0; i < sizeof(roots) / sizeof(*roots); i++) {
         if (!span_starts(key, keys_prefix(roots[i])))
             continue;
@@ -360,14 +361,14 @@ static enum err authorize_step(const struct batch_planner *g, size_t budget)
 }
 
 enum err batch_planner_validate(struct batch_planner *g, const struct kv *kv, size_t budget,
-                                struct config_errors *faults, bool *more)
+                                struct config_errors *errors, bool *more)
 {
     enum err e = authorize_step(g, budget);
     *more = false;
     if (e != ERR_OK)
         return e;
     if (!g->review)
-        g->review = config_validator_open(g->c->world, g->c->consent, &g->all, g->arena, faults);
+        g->review = config_validator_open(g->c->world, g->c->consent, &g->all, g->arena, errors);
     g->at += budget;
     return config_validator_check_next_changes(g->review, kv, budget, more);
 }

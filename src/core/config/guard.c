@@ -355,7 +355,7 @@ static bool rewrites_switched_off_flag(const struct impact_value *v, struct aren
            flagset_is_flag_switched_off(v->stored[IMPACT_AFTER].value, arena);
 }
 
-bool guard_walk_next(struct guard_walk *w)
+bool guard_walk_next(struct guard_iterator *w)
 {
     struct impact *m = w->impact;
     const struct impact_value *v = w->value;
@@ -417,7 +417,7 @@ const struct span *guard_list_allowing_raw(const struct kv *kv, struct arena *ar
 /* ---- approvals ---- */
 
 /* Adds the demands of one value's guards. Returns true if there are any. */
-static bool add_demands(struct guard_requirements *all, struct guard_walk *w,
+static bool add_demands(struct guard_requirements *all, struct guard_iterator *w,
                         enum guard_requirement_kind demand)
 {
     bool any = false;
@@ -446,7 +446,7 @@ struct guard_requirements guard_find_demands(const struct change_set *c, const s
                            ? impact_compute_for_change_set(c, kv, &kept)
                            : NULL;
     for (struct impact_value *v = m ? m->values : NULL; v && !m->over; v = v->next) {
-        struct guard_walk w = { .impact = m, .value = v, .arena = &scratch };
+        struct guard_iterator w = { .impact = m, .value = v, .arena = &scratch };
         if (add_demands(&all, &w, demand)) {
             all.guarded = true;
             all.indirect = all.indirect || !v->direct;
@@ -505,7 +505,7 @@ static bool changes_reviewed_value(struct impact *m, const struct impact_environ
 {
     impact_charge_work_budget(m, m->n);
     for (const struct impact_value *v = m->values; v && !m->over; v = v->next) {
-        struct guard_walk w = { .impact = m, .value = v, .arena = arena };
+        struct guard_iterator w = { .impact = m, .value = v, .arena = arena };
         while (v->environment == e && guard_walk_next(&w))
             if (w.guard.approvals ||
                 (w.guard.rollout && draft_may_approve_key(m->world, impact_value_key(v, arena))))
@@ -626,7 +626,7 @@ static struct guard_count *count_of(struct guard_counts *all, struct span enviro
     return &all->items[all->n++];
 }
 
-void guard_count_deletion(struct guard_counts *all, const struct guard_walk *w, bool hide_name,
+void guard_count_deletion(struct guard_counts *all, const struct guard_iterator *w, bool hide_name,
                           struct arena *arena)
 {
     const struct impact_value *v = w->value;

@@ -232,7 +232,7 @@ static void add_defaults(struct value_plan *own, const struct jdoc *defaults,
 /* Returns the guards that require a rollout for `v`, and adds their gates to `all`. */
 static struct value_guards find_guards(struct merged_plan *all, const struct impact_value *v)
 {
-    struct guard_walk w = { .impact = all->impact, .value = v, .arena = all->arena };
+    struct guard_iterator w = { .impact = all->impact, .value = v, .arena = all->arena };
     struct value_guards found = { 0 };
     struct plan_list *named = NULL, **named_end = &named, **merged_end = &found.plans;
     while (guard_walk_next(&w)) {
@@ -264,7 +264,7 @@ static struct value_guards find_guards(struct merged_plan *all, const struct imp
 
 static const char *describe(const struct merged_plan *all, struct origin o)
 {
-    struct guard_walk w = {
+    struct guard_iterator w = {
         .impact = all->impact, .value = o.value, .arena = all->arena, .name = o.guard
     };
     struct span environment = o.value->environment->name;
@@ -391,9 +391,9 @@ static const char *merge_value(struct merged_plan *all, const struct impact_valu
 
 /* ---- guards with "rollout": true ---- */
 
-bool guard_is_rollout_wave_small_enough(const struct rollout_wave *w)
+bool guard_wave_is_canary_sized(const struct rollout_wave *w)
 {
-    return !rollout_wave_has_no_targeting_limits(w) &&
+    return !rollout_wave_targets_all_clients(w) &&
            (w->where || w->each.len || w->share <= ROLLOUT_SHARE_SCALE / 2);
 }
 
@@ -419,14 +419,14 @@ static const char *apply_minimum(const struct merged_plan *all, struct rollout_p
     size_t first = 0;
     if (p->bake_s < GUARD_BAKE_MIN_S && !p->n_gates)
         p->bake_s = GUARD_BAKE_MIN_S;
-    if (p->n_waves && rollout_wave_has_no_targeting_limits(p->waves))
+    if (p->n_waves && rollout_wave_targets_all_clients(p->waves))
         p->n_waves = 0; /* the default waves satisfy both guards */
     /* If no guard prescribes a plan for some value, its clients may lack the labels that the plan's
      * waves select. The first wave for those clients is then the first one that does not select by
      * label, so check the size of that one. */
     while (all->unplanned.value && first < p->n_waves && p->waves[first].where)
         first++;
-    if (!p->n_waves || (first < p->n_waves && guard_is_rollout_wave_small_enough(&p->waves[first])))
+    if (!p->n_waves || (first < p->n_waves && guard_wave_is_canary_sized(&p->waves[first])))
         return NULL;
     return arena_format(all->arena,
                         "%s requires a rollout in stages, which the waves of %s do not ensure: "
@@ -452,8 +452,8 @@ static const char *build_plan(const struct merged_plan *all, struct rollout_plan
     return why || !all->minimum.value ? why : apply_minimum(all, plan);
 }
 
-const char *guard_merge_rollout_plans(struct impact *m, struct rollout_plan *plan, bool *fixed,
-                                      struct arena *arena)
+const char *guard_merge_required_rollout_plans(struct impact *m, struct rollout_plan *plan,
+                                               bool *is_mandated, struct arena *arena)
 {
     struct merged_plan *all = ARENA_NEW(arena, struct merged_plan);
     const char *why = NULL;
@@ -466,11 +466,11 @@ const char *guard_merge_rollout_plans(struct impact *m, struct rollout_plan *pla
     plan->environments = listed;
     for (const struct impact_value *v = m->values; v && !m->over && !why; v = v->next)
         why = merge_value(all, v);
-    *fixed = all->lists != NULL;
-    plan->guarded = *fixed || all->minimum.value;
+    *is_mandated = all->lists != NULL;
+    plan->guarded = *is_mandated || all->minimum.value;
     if (m->over)
         return IMPACT_OVER_MESSAGE;
-    if (why || !*fixed)
+    if (why || !*is_mandated)
         return why;
     why = check_waves(all);
     why = why ? why : merge_unplanned(all);

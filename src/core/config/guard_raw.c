@@ -8,7 +8,8 @@
 /* The most keys of configs, flags and environments that are analyzed for one raw write. */
 enum { RAW_KEYS_MAX = 10000 };
 
-static const enum keys_name guarded_prefixes[] = { KEYS_CONFIG, KEYS_ENV, KEYS_FLAG, KEYS_FLAGSET };
+static const enum keys_prefix_id guarded_prefixes[] = { KEYS_CONFIG, KEYS_ENV, KEYS_FLAG,
+                                                        KEYS_FLAGSET };
 enum { GUARDED_PREFIXES = sizeof(guarded_prefixes) / sizeof(guarded_prefixes[0]) };
 
 struct raw_write {
@@ -49,7 +50,7 @@ static void add_put(struct raw_write *w, const struct kv_put *p)
     add_change(w, (struct change){ .key = p->key, .value = now ? kv_value(now) : p->value });
 }
 
-static void add_range(struct raw_write *w, const struct kv_delete *d, enum keys_name prefix)
+static void add_range(struct raw_write *w, const struct kv_delete *d, enum keys_prefix_id prefix)
 {
     bool unbounded = d->range_end.len == 1 && !d->range_end.data[0];
     struct kv_range r = { .key = keys_prefix(prefix),
@@ -115,10 +116,10 @@ bool guard_can_apply_to_raw_write(const struct kv *kv, const struct request *r)
     return w.touches;
 }
 
-bool guard_raw_write_needs_check(const struct links *links, const struct kv *kv,
+bool guard_raw_write_needs_check(const struct links *references, const struct kv *kv,
                                  const struct request *r)
 {
-    return guard_can_apply_to_raw_write(kv, r) && links_guard_may_refuse_raw(links);
+    return guard_can_apply_to_raw_write(kv, r) && links_guard_may_refuse_raw(references);
 }
 
 /* Combines the writes from all branches of an etcd transaction into one list, sorted by key, with
@@ -159,15 +160,14 @@ static bool may_override(const struct config_callbacks *world, struct span key, 
 
 static enum guard_raw_verdict check_value(struct impact *m, const struct impact_value *v)
 {
-    struct guard_walk w = { .impact = m, .value = v, .arena = m->arena };
+    struct guard_iterator w = { .impact = m, .value = v, .arena = m->arena };
     struct keys_buffer from, to;
     while (guard_walk_next(&w)) {
         if (!w.guard.refuse_raw)
             continue;
-        bool may =
-            keys_map_permission_to_reserved_range(KEYS_OVERRIDE, impact_value_key(v, m->arena),
-                                                  SPAN_NONE, UINT32_MAX, &from, &to) &&
-            may_override(m->world, from.key, SPAN_NONE);
+        bool may = keys_permission_to_key_range(KEYS_OVERRIDE, impact_value_key(v, m->arena),
+                                                SPAN_NONE, UINT32_MAX, &from, &to) &&
+                   may_override(m->world, from.key, SPAN_NONE);
         return may ? GUARD_RAW_OVERRIDDEN : GUARD_RAW_REFUSED;
     }
     return GUARD_RAW_ALLOWED;
@@ -182,7 +182,7 @@ static void on_staged_reader(void *context, const struct rollout *r, struct impa
     *verdict = one > *verdict ? one : *verdict;
 }
 
-enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *world,
+enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *callbacks,
                                              const struct kv *kv, const struct request *r,
                                              struct request_fence *fence, struct arena *arena)
 {
@@ -193,10 +193,10 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *worl
     add_request(&w, r);
     struct kv_txn txn = flatten(&w);
     struct impact m = {
-        .world = world, .kv = kv, .txn = &txn, .arena = arena, .ignore_values = true
+        .world = callbacks, .kv = kv, .txn = &txn, .arena = arena, .ignore_values = true
     };
     m.seen = fence ? &seen : NULL;
-    m.rollouts = world->rollouts ? rollout_active_set(world->rollouts) : NULL;
+    m.rollouts = callbacks->rollouts ? rollout_active_set(callbacks->rollouts) : NULL;
     if (!w.over)
         impact_compute(&m, 0, txn.n_success);
     for (const struct impact_value *v = m.values; v && !m.over && verdict != GUARD_RAW_REFUSED;
@@ -205,11 +205,11 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *worl
         verdict = one > verdict ? one : verdict;
     }
     if (verdict != GUARD_RAW_REFUSED)
-        impact_for_each_rollout_dependent(&m, on_staged_reader, &verdict);
+        impact_for_each_value_changed_via_rollout(&m, on_staged_reader, &verdict);
     /* If the write is too complex to analyze, allow it only if the caller may override all guards.
      * This decision does not depend on stored values, so it needs no compares. */
     if (w.over || m.over)
-        return may_override(world, keys_prefix(KEYS_OVERRIDE), keys_prefix_end(KEYS_OVERRIDE))
+        return may_override(callbacks, keys_prefix(KEYS_OVERRIDE), keys_prefix_end(KEYS_OVERRIDE))
                    ? GUARD_RAW_OVERRIDDEN
                    : GUARD_RAW_REFUSED;
     /* The analysis above can miss affected values if the write deletes keys or has several
@@ -217,7 +217,7 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *worl
      * be safe, make such a write conflict with concurrent writes (fence.c). */
     m.structural |= w.deletes || w.branches;
     if (fence)
-        impact_build_raw_write_conflict_compares(&m, w.deleted, w.deleted_end, fence, arena);
+        impact_build_raw_write_compares(&m, w.deleted, w.deleted_end, fence, arena);
     return verdict;
 }
 
@@ -233,9 +233,9 @@ static bool add_if_leased(void *context, struct span key, const struct kv_versio
     return !w->over;
 }
 
-struct span guard_find_dependency_on_leased_key(const struct config_callbacks *world,
-                                                const struct kv *kv, const struct guard *g,
-                                                struct span name, struct arena *arena)
+struct span guard_find_leased_dependency(const struct config_callbacks *callbacks,
+                                         const struct kv *kv, const struct guard *g,
+                                         struct span name, struct arena *arena)
 {
     struct raw_write w = { .kv = kv, .arena = arena };
     w.changes = ARENA_NEW(arena, struct change_set);
@@ -247,7 +247,7 @@ struct span guard_find_dependency_on_leased_key(const struct config_callbacks *w
         return SPAN_NONE;
     struct kv_txn txn = flatten(&w);
     struct impact m = {
-        .world = world, .kv = kv, .txn = &txn, .arena = arena, .ignore_values = true
+        .world = callbacks, .kv = kv, .txn = &txn, .arena = arena, .ignore_values = true
     };
     m.new_guard = g;
     impact_compute(&m, 0, txn.n_success);

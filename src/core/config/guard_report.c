@@ -27,9 +27,9 @@ struct reached_environment {
     bool more_inherited;
 };
 
-bool guard_is_visible_to_caller(const struct impact *m, const struct guard_walk *w)
+bool guard_is_visible_to_caller(const struct impact *m, const struct guard_iterator *w)
 {
-    enum link_kind kind;
+    enum reference_kind kind;
     struct span environment, written = SPAN_NONE;
     (void)link_parse_store_key(w->value->cause, &kind, &environment, &written);
     if (span_starts(written, w->name))
@@ -40,7 +40,7 @@ bool guard_is_visible_to_caller(const struct impact *m, const struct guard_walk 
                      m, config_build_store_key(w->arena, w->value->environment->name, w->name));
 }
 
-static void add_guard(struct reached_environment *e, const struct guard_walk *w, bool visible,
+static void add_guard(struct reached_environment *e, const struct guard_iterator *w, bool visible,
                       struct arena *arena)
 {
     struct reached_guard **at = w->waived ? &e->waived : &e->guards;
@@ -85,7 +85,7 @@ static void add_value(struct impact *m, struct reached_environment *e, const str
     e->visible =
         e->visible || v->direct || impact_caller_may_read_key(m, impact_value_key(v, scratch));
     for (int waived = 0; waived < 2; waived++) {
-        struct guard_walk w = { .impact = m, .value = v, .arena = scratch, .waived = waived };
+        struct guard_iterator w = { .impact = m, .value = v, .arena = scratch, .waived = waived };
         while (guard_walk_next(&w)) {
             add_guard(e, &w, guard_is_visible_to_caller(m, &w), arena);
             guarded = true;
@@ -127,7 +127,7 @@ static void write_name(struct jsonw *w, const struct impact_value *v)
 
 static void write_side(struct jsonw *w, const struct impact_value *v, enum impact_side side)
 {
-    enum link_kind kind;
+    enum reference_kind kind;
     struct span environment, name;
     if (!link_parse_store_key(v->source[side], &kind, &environment, &name))
         return;
@@ -215,11 +215,11 @@ static void write_reach(struct jsonw *w, struct impact *m)
         jsonw_put_bool(w, "reaches_truncated", true);
 }
 
-void config_write_txn_impact_json(struct jsonw *w, const struct config_callbacks *world,
+void config_write_txn_impact_json(struct jsonw *w, const struct config_callbacks *callbacks,
                                   const struct kv *kv, const struct kv_txn *txn,
                                   struct arena *arena)
 {
-    struct impact m = { .world = world, .kv = kv, .txn = txn, .arena = arena };
+    struct impact m = { .world = callbacks, .kv = kv, .txn = txn, .arena = arena };
     impact_compute(&m, 0, txn->n_success);
     write_reach(w, &m);
 }

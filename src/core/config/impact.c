@@ -17,8 +17,8 @@ void impact_charge_work_budget(struct impact *m, size_t work)
     m->over = m->over || m->work > IMPACT_WORK_MAX;
 }
 
-struct span impact_build_store_key(enum link_kind kind, struct span environment, struct span name,
-                                   struct arena *arena)
+struct span impact_build_store_key(enum reference_kind kind, struct span environment,
+                                   struct span name, struct arena *arena)
 {
     if (kind == LINK_RULE)
         return flagset_shared_key(arena, environment);
@@ -110,11 +110,11 @@ const struct fval *impact_get_env_shared_rules(struct impact *m, struct impact_e
     return e->rule_values[side];
 }
 
-bool impact_find_shared_rule(struct impact *m, struct impact_environment *level,
+bool impact_find_shared_rule(struct impact *m, struct impact_environment *environment,
                              enum impact_side side, struct span name, struct found *out)
 {
-    const struct fval *rules = impact_get_env_shared_rules(m, level, side);
-    int64_t at = rules ? shared_rules_find(level->rules[side], name) : -1;
+    const struct fval *rules = impact_get_env_shared_rules(m, environment, side);
+    int64_t at = rules ? shared_rules_find(environment->rules[side], name) : -1;
     if (at >= 0)
         *out = (struct found){ rules->members[at].raw, KV_JSON };
     return at >= 0;
@@ -148,7 +148,7 @@ bool impact_resolve_config(struct impact *m, enum impact_side side, struct span 
 {
     struct config_callbacks anybody = { .provides = m->world->provides,
                                         .context = m->world->context };
-    struct resolving r = {
+    struct resolve_context r = {
         .world = &anybody, .kv = m->kv, .arena = arena, .txn = txn_of(m, side), .seen = m->seen
     };
     /* Charge the work budget for parsing this config's own JSON. resolve() counts only the JSON of
@@ -234,7 +234,7 @@ static void raise_change(struct impact *m, struct impact_value *v, enum impact_c
     m->queue = v;
 }
 
-struct impact_value *impact_find_or_add_value(struct impact *m, enum link_kind kind,
+struct impact_value *impact_find_or_add_value(struct impact *m, enum reference_kind kind,
                                               struct impact_environment *e, struct span name,
                                               struct span cause)
 {
@@ -278,7 +278,7 @@ struct follower {
     bool exactly;
 };
 
-static void visit_dependent(const struct follower *f, enum link_kind kind,
+static void visit_dependent(const struct follower *f, enum reference_kind kind,
                             struct impact_environment *e, struct span name, struct span key)
 {
     struct impact_value *v = impact_find_or_add_value(f->m, kind, e, name, f->target->cause);
@@ -319,7 +319,7 @@ static bool on_referrer(void *context, struct span key)
 {
     const struct follower *f = context;
     struct impact *m = f->m;
-    enum link_kind kind;
+    enum reference_kind kind;
     struct span environment, name;
     CHECK(link_parse_store_key(key, &kind, &environment, &name));
     struct impact_environment *owner = environment_of(m, environment);
@@ -376,7 +376,7 @@ static void visit_rules(struct impact *m, struct impact_environment *e,
     }
 }
 
-static void visit_level(struct impact *m, enum link_kind kind, struct impact_environment *e,
+static void visit_level(struct impact *m, enum reference_kind kind, struct impact_environment *e,
                         struct impact_environment *level, struct span cause)
 {
     struct kv_range all = { .key = impact_build_store_key(kind, level->name, SPAN_NONE, m->arena),
@@ -458,7 +458,7 @@ static void visit_written(struct impact *m, struct impact_value *v, struct span 
         m->structural = true;
 }
 
-static bool has_links(enum link_kind kind, struct span value)
+static bool has_links(enum reference_kind kind, struct span value)
 {
     return kind == LINK_CONFIG ? resolve_has_references(value) : link_flag_may_refer(value);
 }
@@ -466,7 +466,7 @@ static bool has_links(enum link_kind kind, struct span value)
 static void visit_op(struct impact *m, const struct kv_op *op, struct span key)
 {
     bool deletes = op->type == KV_OP_DELETE;
-    enum link_kind kind = LINK_CONFIG;
+    enum reference_kind kind = LINK_CONFIG;
     struct span environment, name = SPAN_NONE;
     bool record = !link_parse_store_key(key, &kind, &environment, &name);
     if (record && deletes && !kv_get(m->kv, key, 0))
@@ -513,7 +513,7 @@ static struct span find_isolated_environment(struct impact *m)
         return SPAN_NONE;
     for (size_t i = 0; i < m->txn->n_success; i++) {
         struct span key = written_key(&m->txn->success[i]), environment, name;
-        enum link_kind kind;
+        enum reference_kind kind;
         if (!impact_analysis_applies_to_key(key))
             continue;
         if (!link_parse_store_key(key, &kind, &environment, &name))
@@ -543,21 +543,21 @@ static void load_environments(struct impact *m)
         environment_of(m, span_from(kv_key(found.items[i]), records.len));
 }
 
-void impact_compute(struct impact *m, size_t from, size_t to)
+void impact_compute(struct impact *m, size_t first_op, size_t end_op)
 {
-    CHECK(!m->values && to <= m->txn->n_success);
+    CHECK(!m->values && end_op <= m->txn->n_success);
     map_open(&m->by_name, m->arena->alloc);
     map_open(&m->environments_by_name, m->arena->alloc);
     arena_open(&m->scratch, m->arena->alloc);
     load_environments(m);
     /* Also load the environments that the transaction itself creates. */
-    for (size_t i = from; i < to; i++) {
+    for (size_t i = first_op; i < end_op; i++) {
         struct span key = written_key(&m->txn->success[i]), records = keys_prefix(KEYS_ENV);
         if (span_starts(key, records))
             environment_of(m, span_from(key, records.len));
     }
-    impact_add_spring_client_envs(m);
-    for (size_t i = from; i < to && !m->over; i++) {
+    impact_add_spring_profile_views(m);
+    for (size_t i = first_op; i < end_op && !m->over; i++) {
         struct span key = written_key(&m->txn->success[i]);
         if (impact_analysis_applies_to_key(key))
             visit_op(m, &m->txn->success[i], key);
@@ -568,7 +568,7 @@ void impact_compute(struct impact *m, size_t from, size_t to)
         v->queued = false;
         follow(m, v);
     }
-    impact_merge_spring_client_changes(m);
+    impact_merge_spring_profile_changes(m);
     arena_close(&m->scratch);
     map_close(&m->by_name);
     map_close(&m->environments_by_name);
@@ -599,7 +599,7 @@ static bool changes_source(struct span key, const struct impact_value *v)
     struct span records = keys_prefix(KEYS_ENV);
     if (!span_starts(key, records) || span_equal(v->source[IMPACT_BEFORE], v->source[IMPACT_AFTER]))
         return false;
-    enum link_kind kind;
+    enum reference_kind kind;
     struct span owner = SPAN_NONE, name;
     if (v->source[IMPACT_AFTER].len &&
         !link_parse_store_key(v->source[IMPACT_AFTER], &kind, &owner, &name))

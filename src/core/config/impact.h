@@ -59,7 +59,7 @@ struct impact_dependency {
 
 /* A config, flag or shared rule as one environment reads it. */
 struct impact_value {
-    enum link_kind kind;
+    enum reference_kind kind;
     struct impact_environment *environment;
     struct span name;
     /*
@@ -135,11 +135,11 @@ struct impact {
 /* True if the key is a config, a flag, an environment's shared rules or an environment record. */
 bool impact_analysis_applies_to_key(struct span key);
 /*
- * Finds the values affected by the operations from..to-1 of m->txn, by comparing the current state
- * with the state after the whole transaction. The caller sets the fields of m that precede the
- * results, and zeroes the rest.
+ * Finds the values affected by the operations first_op..end_op-1 of m->txn, by comparing the
+ * current state with the state after the whole transaction. The caller sets the fields of m that
+ * precede the results, and zeroes the rest.
  */
-void impact_compute(struct impact *m, size_t from, size_t to);
+void impact_compute(struct impact *m, size_t first_op, size_t end_op);
 /* Parses a config's value, and charges the parsing to the work budget. Returns NULL if the value
  * cannot be parsed. */
 struct jdoc *impact_parse_value(struct impact *m, struct found value, struct arena *arena);
@@ -160,14 +160,14 @@ void impact_mark_changes_affecting_value(struct impact_value *v, const struct ch
 bool impact_resolve_config(struct impact *m, enum impact_side side, struct span source,
                            struct span environment, struct found *value, struct arena *arena);
 /* Returns the store key of a config or flag, or that of the environment's shared rules. */
-struct span impact_build_store_key(enum link_kind kind, struct span environment, struct span name,
-                                   struct arena *arena);
+struct span impact_build_store_key(enum reference_kind kind, struct span environment,
+                                   struct span name, struct arena *arena);
 /* Returns the shared rules ("$evaluators") that the environment defines itself, without inherited
  * ones, or NULL. */
 const struct fval *impact_get_env_shared_rules(struct impact *m, struct impact_environment *e,
                                                enum impact_side side);
 /* Finds a shared rule that the environment itself defines. */
-bool impact_find_shared_rule(struct impact *m, struct impact_environment *level,
+bool impact_find_shared_rule(struct impact *m, struct impact_environment *environment,
                              enum impact_side side, struct span name, struct found *out);
 /* Returns the store key that the value would have in its own environment. */
 struct span impact_value_key(const struct impact_value *v, struct arena *arena);
@@ -181,14 +181,14 @@ bool impact_flag_uses_shared_rule(const struct fval *v, struct span name);
 struct impact_environment *impact_find_environment(struct impact *m, struct span name);
 /* Returns the entry for a value, or NULL if a limit is exceeded. The first visit compares the value
  * before and after the transaction. Call it only during impact_compute. */
-struct impact_value *impact_find_or_add_value(struct impact *m, enum link_kind kind,
+struct impact_value *impact_find_or_add_value(struct impact *m, enum reference_kind kind,
                                               struct impact_environment *e, struct span name,
                                               struct span cause);
 
 /* ---- impact_spring.c: the first and last steps of impact_compute ---- */
 
-void impact_add_spring_client_envs(struct impact *m);
-void impact_merge_spring_client_changes(struct impact *m);
+void impact_add_spring_profile_views(struct impact *m);
+void impact_merge_spring_profile_changes(struct impact *m);
 /* True if the config name ends with a slash, as in "shop/". Such a config holds an object of Spring
  * properties for a whole application. A Spring client gets it from every ancestor environment, not
  * only the nearest, with the references resolved in the client's environment. */
@@ -223,22 +223,21 @@ typedef void staged_config_callback(void *context, const struct staged_config *x
 /* Calls `visit` for each config that may depend both on a key that is being written and on a key
  * that is being rolled out.
  *
- * `write` and `all` are two impact analyses of the same write. `write` is the normal one, and this
- * function records its work and the keys that it reads there. `all` must have been computed with
- * `ignore_values` and `rollouts` set. */
-void impact_for_each_rollout_config(struct impact *write, struct impact *all,
-                                    staged_config_callback *visit, void *context);
+ * `write` and `worst_case` are two impact analyses of the same write. `write` is the normal one,
+ * and this function records its work and the keys that it reads there. `worst_case` must have been
+ * computed with `ignore_values` and `rollouts` set. */
+void impact_for_each_config_shared_with_rollout(struct impact *write, struct impact *worst_case,
+                                                staged_config_callback *visit, void *context);
 /* Returns a running rollout that the write would break, because one of the rollout's flags would
  * lose a shared rule or no longer compile. Returns NULL if there is none. */
-const struct rollout *impact_find_rollout_with_broken_flag(struct impact *all,
-                                                           struct arena *scratch);
+const struct rollout *impact_find_rollout_broken_by_write(struct impact *worst_case,
+                                                          struct arena *scratch);
 
 /* ---- schema_access.c ---- */
 
 /* True if the caller wrote the stored schema and cannot read all configs. Such a caller could use
  * the schema to guess values that it may not read (schema_access.c). */
-bool schema_author_is_caller_with_limited_read(const struct impact *m,
-                                               const struct kv_version *schema);
+bool schema_author_is_restricted_caller(const struct impact *m, const struct kv_version *schema);
 /* True if validating `v` against a schema could reveal something about a config that the caller may
  * not read, such as one that `v` refers to. */
 bool schema_validation_would_leak_value(struct impact *m, const struct impact_value *v,
@@ -253,7 +252,7 @@ bool guard_restricts_changes(const struct guard *g);
  * Yields nothing for a value that the transaction neither writes nor changes. The walk ends early
  * if it exceeds the limit on work, so the caller must check impact->over afterwards. Only one walk
  * of an impact can be in progress. */
-struct guard_walk {
+struct guard_iterator {
     struct impact *impact;
     const struct impact_value *value;
     struct arena *arena;
@@ -268,7 +267,7 @@ struct guard_walk {
     bool invalid; /* true if the stored guard cannot be parsed */
     bool merged;  /* true if the guard covers the value only indirectly; see guard_covers */
 };
-bool guard_walk_next(struct guard_walk *w);
+bool guard_walk_next(struct guard_iterator *w);
 /* True if the guard `g`, stored under `name`, applies to the value `v`. Normally `name` must be the
  * value's name or a prefix of it. A guard that requires approvals or a rollout, or refuses raw
  * writes, also applies indirectly: to any config that is merged with the guarded ones when clients
@@ -298,7 +297,7 @@ struct guard_requirements guard_find_demands(const struct change_set *c, const s
                                              enum guard_requirement_kind demand,
                                              struct arena *arena);
 /* Counts one deleted value towards the deletion limit of the iterator's current guard. */
-void guard_count_deletion(struct guard_counts *all, const struct guard_walk *w, bool hide_name,
+void guard_count_deletion(struct guard_counts *all, const struct guard_iterator *w, bool hide_name,
                           struct arena *arena);
 
 /* True if entry i of the deletion counts exceeds the percentage that its guard allows. Deleting a
@@ -320,8 +319,8 @@ const char *draft_explain_missing_admin_permission(const struct change_set *c,
 /* Returns a hash of the values that guarded configs and flags would start to depend on after the
  * changes, for example the target of a new reference. An approval stores this hash, and is valid
  * only while the hash stays the same. Returns an empty span if a limit was exceeded. */
-struct span draft_hash_new_dependency_values(const struct change_set *c, const struct kv *kv,
-                                             struct arena *arena);
+struct span draft_hash_new_dependencies(const struct change_set *c, const struct kv *kv,
+                                        struct arena *arena);
 /* Writes a JSON array of the environments that the changes affect, to be stored with an approval.
  * The last item is an object that identifies the affected values. If a limit is exceeded, the array
  * is incomplete. That is safe: at worst the approval is later treated as outdated. */
@@ -345,8 +344,8 @@ typedef void staged_reader_callback(void *context, const struct rollout *r, stru
  * rollout, for example because the rollout's new value refers to a written key. A value may be
  * visited twice. `write` must have been computed with `ignore_values` and `rollouts` set. Check
  * write->over afterwards. */
-void impact_for_each_rollout_dependent(struct impact *write, staged_reader_callback *visit,
-                                       void *context);
+void impact_for_each_value_changed_via_rollout(struct impact *write, staged_reader_callback *visit,
+                                               void *context);
 /* True if a value being rolled out (write->rollouts) may depend on a value that the write
  * affects. */
 bool impact_may_affect_rollout_values(struct impact *write);
@@ -362,9 +361,9 @@ bool rollout_build_final_write_txn(const struct rollout *r, const struct kv *kv,
  * is deleted when its lease expires, which no guard can prevent. So a guard with "refuse_raw" must
  * never cover a value that depends on a leased key.
  */
-struct span guard_find_dependency_on_leased_key(const struct config_callbacks *world,
-                                                const struct kv *kv, const struct guard *g,
-                                                struct span name, struct arena *arena);
+struct span guard_find_leased_dependency(const struct config_callbacks *callbacks,
+                                         const struct kv *kv, const struct guard *g,
+                                         struct span name, struct arena *arena);
 
 /* ---- impact_reads.c ---- */
 
@@ -375,17 +374,18 @@ bool impact_adds_dependency_on_leased_key(struct impact *m, const struct impact_
 /* Checks whether the transaction makes `v` depend on a key that is being rolled out, for example by
  * adding a reference to it. Returns that rollout from m->rollouts, or NULL. `m` must have been
  * computed with `ignore_values` set. */
-const struct rollout *impact_find_rollout_of_new_dependency(struct impact *m,
-                                                            const struct impact_value *v,
-                                                            struct arena *arena);
+const struct rollout *impact_find_rollout_changing_dependency(struct impact *m,
+                                                              const struct impact_value *v,
+                                                              struct arena *arena);
 /* Returns a running rollout that conflicts with the write over the value `v`, or NULL. There are
  * two kinds of conflict. The write can hide the rollout's change from `v`, for example by adding an
  * override with the old value. Or the rollout can add such an override, and so hide the write from
  * the rollout's clients. Switching a flag off is never a conflict.
  *
- * `write` and `all` are two impact analyses of the same write. `write` is the normal one. `all`,
- * which contains `v`, was computed with `ignore_values` and `rollouts` set. */
-const struct rollout *impact_find_conflicting_rollout(struct impact *write, struct impact *all,
+ * `write` and `worst_case` are two impact analyses of the same write. `write` is the normal one.
+ * `worst_case`, which contains `v`, was computed with `ignore_values` and `rollouts` set. */
+const struct rollout *impact_find_conflicting_rollout(struct impact *write,
+                                                      struct impact *worst_case,
                                                       const struct impact_value *v,
                                                       struct arena *arena);
 
@@ -394,17 +394,17 @@ const struct rollout *impact_find_conflicting_rollout(struct impact *write, stru
 /* A guard with "rollout": true requires a small first wave. Unless the plan has gates, it also
  * requires a wait (bake time) of at least this many seconds per wave. */
 enum { GUARD_BAKE_MIN_S = 10 /* the time that the health gate needs by default */ };
-bool guard_is_rollout_wave_small_enough(const struct rollout_wave *w);
+bool guard_wave_is_canary_sized(const struct rollout_wave *w);
 /* Merges into *plan the rollout plans that the guards of all affected values prescribe. If any
- * guard prescribes a plan, sets *fixed and enforces the minimum for "rollout": true. Also adds
- * missing guarded environments to the plan's list. Returns an error message, or NULL. */
-const char *guard_merge_rollout_plans(struct impact *m, struct rollout_plan *plan, bool *fixed,
-                                      struct arena *arena);
+ * guard prescribes a plan, sets *is_mandated and enforces the minimum for "rollout": true. Also
+ * adds missing guarded environments to the plan's list. Returns an error message, or NULL. */
+const char *guard_merge_required_rollout_plans(struct impact *m, struct rollout_plan *plan,
+                                               bool *is_mandated, struct arena *arena);
 
 /* ---- guard_report.c ---- */
 
 /* True if the caller is allowed to see the name of the iterator's current guard. */
-bool guard_is_visible_to_caller(const struct impact *m, const struct guard_walk *w);
+bool guard_is_visible_to_caller(const struct impact *m, const struct guard_iterator *w);
 /* Returns the JSON array of the environments and guards that the transaction affects. */
 struct span impact_to_json(struct impact *m, struct arena *arena);
 
@@ -417,14 +417,14 @@ struct kv_compare fence_build_range_unchanged_compare(const struct kv *kv, struc
 enum { FENCE_COMPARES_MIN = 2 };
 
 /*
- * Appends up to `room` compares that fail if a concurrent write invalidates the computed impact,
- * and returns their number. `room` is at least FENCE_COMPARES_MIN. If m->structural is set, also
- * adds a put of the fence key to the transaction.
+ * Appends up to `capacity` compares that fail if a concurrent write invalidates the computed
+ * impact, and returns their number. `capacity` is at least FENCE_COMPARES_MIN. If m->structural is
+ * set, also adds a put of the fence key to the transaction.
  */
-size_t impact_build_conflict_compares(const struct impact *m, struct kv_txn *txn,
-                                      struct kv_compare *out, size_t room, struct arena *arena);
-/* Like impact_build_conflict_compares, for a raw write. deleted..deleted_end must cover all ranges
+size_t impact_build_txn_compares(const struct impact *m, struct kv_txn *txn, struct kv_compare *out,
+                                 size_t capacity, struct arena *arena);
+/* Like impact_build_txn_compares, for a raw write. deleted..deleted_end must cover all ranges
  * that the write deletes. The compares also fail if a key is created in that range. */
-void impact_build_raw_write_conflict_compares(const struct impact *m, struct span deleted,
-                                              struct span deleted_end, struct request_fence *out,
-                                              struct arena *arena);
+void impact_build_raw_write_compares(const struct impact *m, struct span deleted,
+                                     struct span deleted_end, struct request_fence *out,
+                                     struct arena *arena);

@@ -133,9 +133,9 @@ static bool has_key(struct read_set keys, struct span key)
     return false;
 }
 
-const struct rollout *impact_find_rollout_of_new_dependency(struct impact *m,
-                                                            const struct impact_value *v,
-                                                            struct arena *arena)
+const struct rollout *impact_find_rollout_changing_dependency(struct impact *m,
+                                                              const struct impact_value *v,
+                                                              struct arena *arena)
 {
     struct read_set after = keys_of(m, v, IMPACT_AFTER, arena), before = { .arena = NULL };
     for (size_t i = 0; i < after.n; i++) {
@@ -232,17 +232,19 @@ static const struct rollout *find_pinning_rollout(struct impact *write, struct i
     return NULL;
 }
 
-const struct rollout *impact_find_conflicting_rollout(struct impact *write, struct impact *all,
+const struct rollout *impact_find_conflicting_rollout(struct impact *write,
+                                                      struct impact *worst_case,
                                                       const struct impact_value *v,
                                                       struct arena *arena)
 {
-    const struct rollout *r = find_dropped_rollout(all, v, arena);
+    const struct rollout *r = find_dropped_rollout(worst_case, v, arena);
     struct found flag;
     bool written;
     if (!r || changes_stored_value(write, v))
-        return find_pinning_rollout(write, all, v, arena);
+        return find_pinning_rollout(write, worst_case, v, arena);
     bool kills = span_starts(v->cause, keys_prefix(KEYS_FLAG)) &&
-                 config_lookup_after_txn(all->kv, all->txn, NULL, v->cause, 0, &written, &flag) &&
+                 config_lookup_after_txn(worst_case->kv, worst_case->txn, NULL, v->cause, 0,
+                                         &written, &flag) &&
                  flagset_is_flag_switched_off(flag.value, arena);
     return kills ? NULL : r;
 }

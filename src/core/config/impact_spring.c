@@ -57,7 +57,7 @@ static bool on_guarded_environment(void *context, struct span name)
     return !m->over;
 }
 
-void impact_add_spring_client_envs(struct impact *m)
+void impact_add_spring_profile_views(struct impact *m)
 {
     struct links *own = m->world->links ? NULL : links_open_for_guards(m->kv, m->arena->alloc);
     links_for_each_guarded_environment(own ? own : m->world->links, on_guarded_environment, m);
@@ -86,11 +86,11 @@ bool impact_resolve_config_for_spring_client(struct impact *m, enum impact_side 
     struct span chain[] = { reader->name, BASE };
     struct config_callbacks anybody = { .provides = m->world->provides,
                                         .context = m->world->context };
-    struct resolving r = { .world = &anybody,
-                           .kv = m->kv,
-                           .arena = arena,
-                           .txn = side == IMPACT_AFTER ? m->txn : NULL,
-                           .seen = m->seen };
+    struct resolve_context r = { .world = &anybody,
+                                 .kv = m->kv,
+                                 .arena = arena,
+                                 .txn = side == IMPACT_AFTER ? m->txn : NULL,
+                                 .seen = m->seen };
     if (!is_declared(m, side, reader->name, arena)) {
         r.chain = chain;
         r.levels = 2;
@@ -107,7 +107,7 @@ bool impact_resolve_config_for_spring_client(struct impact *m, enum impact_side 
 static void mark_changed(struct impact *m, struct impact_value *v, const struct impact_value *from)
 {
     struct impact_value unchanged = *v;
-    struct guard_walk w = { .impact = m, .value = v, .arena = &m->scratch };
+    struct guard_iterator w = { .impact = m, .value = v, .arena = &m->scratch };
     v->spring = true;
     v->change = IMPACT_CHANGED;
     v->cause = from->cause;
@@ -450,7 +450,7 @@ static void remove_views(struct impact *m)
             e = &(*e)->next;
 }
 
-void impact_merge_spring_client_changes(struct impact *m)
+void impact_merge_spring_profile_changes(struct impact *m)
 {
     for (const struct impact_value *v = m->values; v && !m->over; v = v->next) {
         struct impact_environment *real = v->environment->spring_view_of;

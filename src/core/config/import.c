@@ -27,7 +27,7 @@ static const struct jdoc *bytes_in(const struct import *m, const struct jdoc *v)
 /* True if the object only wraps a value in a single "$bytes" or "$json" field. */
 static bool is_wrapped(const struct import *m, const struct jdoc *v)
 {
-    return !m->no_bytes && export_value_needs_json_wrapper(v);
+    return !m->no_bytes && export_json_value_needs_escaping(v);
 }
 
 static const struct jdoc *tree_of(struct span text, struct arena *arena)
@@ -222,7 +222,7 @@ struct span import_get_target_key_prefix(const struct change_set *c, struct aren
                       SPAN("/"));
 }
 
-bool import_replace_mode_must_keep_key(const struct import *m, struct span name)
+bool import_key_is_protected_from_deletion(const struct import *m, struct span name)
 {
     return m->keep.len && span_starts(name, m->keep);
 }
@@ -257,7 +257,7 @@ static void remove_missing(void *context, struct span rest, const struct kv_vers
     struct removal_scan *r = context;
     struct change_set *c = r->c;
     (void)same;
-    if (import_replace_mode_must_keep_key(c->import, rest))
+    if (import_key_is_protected_from_deletion(c->import, rest))
         return;
     while (r->at < r->n && span_compare(c->items[r->at].key, kv_key(v)) < 0)
         r->at++;

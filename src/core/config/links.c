@@ -158,8 +158,8 @@ static struct target *target_at(struct links *l, struct span name)
 
 /* Returns a target's name in the index: "<letter for the kind><environment or
  * namespace>/<name>". */
-static struct span link_name(enum link_kind kind, bool exactly, struct span place, struct span name,
-                             struct arena *arena)
+static struct span link_name(enum reference_kind kind, bool exactly, struct span place,
+                             struct span name, struct arena *arena)
 {
     static const char letters[] = {
         [LINK_CONFIG] = 'c', [LINK_FLAG] = 'f', [LINK_RULE] = 'r', [LINK_SECRET] = 's'
@@ -192,7 +192,7 @@ static void link_to(struct links *l, struct source *s, struct span target)
     l->n_qualified += names_environment(t);
 }
 
-static void link_add(const struct link_scan *g, enum link_kind kind, bool exactly,
+static void link_add(const struct link_scan *g, enum reference_kind kind, bool exactly,
                      struct span place, struct span name)
 {
     struct source *s = source_at(g->l, g->key);
@@ -256,12 +256,12 @@ static void index_flag(const struct link_scan *g, struct span value)
     index_rule_references(g, &all);
 }
 
-bool link_parse_store_key(struct span key, enum link_kind *kind, struct span *environment,
+bool link_parse_store_key(struct span key, enum reference_kind *kind, struct span *environment,
                           struct span *name)
 {
     static const struct {
-        enum keys_name keys;
-        enum link_kind kind;
+        enum keys_prefix_id keys;
+        enum reference_kind kind;
     } roots[] = { { KEYS_CONFIG, LINK_CONFIG },
                   { KEYS_FLAG, LINK_FLAG },
                   { KEYS_FLAGSET, LINK_RULE } };
@@ -307,7 +307,7 @@ static void index_environment(struct links *l, struct span key, struct span reco
 static void index_key(struct links *l, struct span key, const struct kv_version *now)
 {
     struct link_scan g = { .l = l, .key = key };
-    enum link_kind kind = LINK_CONFIG;
+    enum reference_kind kind = LINK_CONFIG;
     struct span name;
     bool guard = span_starts(key, keys_prefix(KEYS_GUARD));
     bool environment = span_starts(key, keys_prefix(KEYS_ENV));
@@ -351,7 +351,7 @@ void links_close(struct links *l)
     mem_free(l->alloc, l, sizeof(*l));
 }
 
-static void index_prefix(struct links *l, const struct kv *kv, enum keys_name keys)
+static void index_prefix(struct links *l, const struct kv *kv, enum keys_prefix_id keys)
 {
     enum { PAGE = 1000 };
     struct kv_range r = { .key = keys_prefix(keys), .limit = PAGE };
@@ -432,7 +432,7 @@ void links_for_each_guarded_environment(const struct links *l,
     }
 }
 
-size_t links_for_each_referrer(const struct links *l, enum link_kind kind, bool exactly,
+size_t links_for_each_referrer(const struct links *l, enum reference_kind kind, bool exactly,
                                struct span place, struct span name, struct arena *arena,
                                bool (*visit)(void *context, struct span key), void *context)
 {

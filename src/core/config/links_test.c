@@ -28,7 +28,8 @@ static void fixture_close(struct fixture *f)
 }
 
 /* A NULL value deletes the key. */
-static void store(struct fixture *f, enum keys_name prefix, const char *name, const char *value)
+static void store(struct fixture *f, enum keys_prefix_id prefix, const char *name,
+                  const char *value)
 {
     struct span key = config_build_schema_or_guard_key(prefix, span_text(name), &f->arena);
     struct kv_put_result put;

@@ -30,7 +30,8 @@ static bool registered(void *context, struct mesh_name name, struct span tag)
 }
 
 /* True if the service's traffic config, as it will be after the transaction, selects TCP. */
-static bool speaks_tcp(const struct resolving *scope, struct mesh_name name, struct arena *arena)
+static bool speaks_tcp(const struct resolve_context *scope, struct mesh_name name,
+                       struct arena *arena)
 {
     struct span key = mesh_format_name(MESH_CONFIGS MESH_TRAFFIC, name, arena);
     const struct kv_version *v = kv_get(scope->kv, key, 0);
@@ -47,14 +48,14 @@ static bool speaks_tcp(const struct resolving *scope, struct mesh_name name, str
     return mesh_parse_traffic_config(&r, text, name, &t) && t.protocol == MESH_TCP;
 }
 
-enum err config_validate_mesh(const struct resolving *scope, bool forced, struct span key,
-                              struct span value, struct config_errors *faults, struct arena *arena)
+enum err config_validate_mesh(const struct resolve_context *scope, bool forced, struct span key,
+                              struct span value, struct config_errors *errors, struct arena *arena)
 {
     struct arena scratch;
     struct mesh_name name;
     if (!span_starts(key, SPAN(MESH_CONFIGS)))
         return ERR_OK;
-    struct mesh_validator j = { scope->world, faults, arena, span_from(key, strlen(MESH_CONFIGS)),
+    struct mesh_validator j = { scope->world, errors, arena, span_from(key, strlen(MESH_CONFIGS)),
                                 ERR_OK };
     struct mesh_reader r = { .arena = &scratch, .fault = add_error, .context = &j };
     r.before_9 = scope->world->mesh_before_9;

@@ -111,7 +111,7 @@ static struct level *load_levels(struct prerequisite_checker *c, struct span nam
     struct kv_range_result found = { 0 };
     all.limit = IMPACT_ENVIRONMENTS_MAX;
     if (!c->all_loaded &&
-        !environment_is_childless_after_txn(
+        !environment_has_no_children_after_txn(
             c->world->links, c->txn, environment_record_key(&c->scratch, name), &c->scratch)) {
         CHECK(kv_range(c->kv, &all, &c->scratch, &found) == ERR_OK);
         c->all_loaded = true;
@@ -352,7 +352,7 @@ static bool flag_write_is_denied(struct prerequisite_checker *c, const struct le
 static bool source_is_denied(struct prerequisite_checker *c, const struct level *l, struct span key,
                              struct span text)
 {
-    enum link_kind kind;
+    enum reference_kind kind;
     struct span environment, name;
     if (exceeds_budget(c, IMPACT_LOOKUP_COST))
         return true;
@@ -408,20 +408,20 @@ static bool link_is_denied(struct prerequisite_checker *c, const struct level *o
 
 /* ---- writes ---- */
 
-struct prerequisite_checker *prerequisite_checker_open(const struct config_callbacks *world,
+struct prerequisite_checker *prerequisite_checker_open(const struct config_callbacks *callbacks,
                                                        const struct kv *kv,
                                                        const struct kv_txn *txn,
                                                        struct arena *arena)
 {
     struct prerequisite_checker *c = ARENA_NEW(arena, struct prerequisite_checker);
-    *c = (struct prerequisite_checker){ .world = world, .kv = kv, .txn = txn, .arena = arena };
+    *c = (struct prerequisite_checker){ .world = callbacks, .kv = kv, .txn = txn, .arena = arena };
     return c;
 }
 
 static bool put_is_denied(struct prerequisite_checker *c, const struct kv_put *put,
                           struct config_error *f)
 {
-    enum link_kind kind;
+    enum reference_kind kind;
     if (c->txn && span_starts(put->key, keys_prefix(KEYS_ENV))) {
         const struct level *own = load_levels(c, span_from(put->key, keys_prefix(KEYS_ENV).len));
         return link_is_denied(c, own, is_self_or_descendant, is_new_ancestor) ||
@@ -457,7 +457,7 @@ bool prerequisite_checker_rejects_put(struct prerequisite_checker *c, const stru
     return denied;
 }
 
-bool prerequisite_checker_must_fence_other_writes(const struct prerequisite_checker *c)
+bool prerequisite_checker_needs_fence_key(const struct prerequisite_checker *c)
 {
     return c && c->links_unreadable && c->world->guards_11;
 }
@@ -516,11 +516,11 @@ static bool raw_write_is_denied(struct prerequisite_checker *c, const struct req
            (r->type == REQUEST_TXN && raw_txn_is_denied(c, &r->txn));
 }
 
-void flag_add_env_parent_compare_to_raw_write(const struct config_callbacks *world,
-                                              const struct kv *kv, const struct request *r,
-                                              struct request_fence *fence, struct arena *arena)
+void flag_require_env_parents_unchanged(const struct config_callbacks *callbacks,
+                                        const struct kv *kv, const struct request *r,
+                                        struct request_fence *fence, struct arena *arena)
 {
-    struct prerequisite_checker c = { .world = world, .kv = kv, .arena = arena };
+    struct prerequisite_checker c = { .world = callbacks, .kv = kv, .arena = arena };
     struct kv_compare *compare = ARENA_NEW(arena, struct kv_compare);
     /* Add a compare that fails if an environment's parent changes before the write commits. If the
      * guard check has already added compares, they detect such a change too. */
@@ -529,12 +529,12 @@ void flag_add_env_parent_compare_to_raw_write(const struct config_callbacks *wor
         fence->condition = (struct kv_txn){ .compares = compare, .n_compares = 1 };
 }
 
-enum err flag_prerequisites_authorize_raw_kv_write(const struct config_callbacks *world,
+enum err flag_prerequisites_authorize_raw_kv_write(const struct config_callbacks *callbacks,
                                                    const struct kv *kv, const struct request *r,
                                                    struct alloc *alloc)
 {
     struct arena arena;
-    struct prerequisite_checker c = { .world = world, .kv = kv, .arena = &arena };
+    struct prerequisite_checker c = { .world = callbacks, .kv = kv, .arena = &arena };
     arena_open(&arena, alloc);
     bool denied = raw_write_is_denied(&c, r);
     arena_close(&arena);

@@ -26,7 +26,7 @@ struct environment_presence {
 
 struct deleted_target {
     struct dangling_refs_search *m;
-    enum link_kind kind;
+    enum reference_kind kind;
     struct environment_presence *levels;
     /* Inheritance chain of the environment being checked; `at` is the current index in the
      * chain. */
@@ -34,7 +34,7 @@ struct deleted_target {
     size_t at;
 };
 
-static struct span key_of(enum link_kind kind, struct span environment, struct span name,
+static struct span key_of(enum reference_kind kind, struct span environment, struct span name,
                           struct arena *arena)
 {
     struct buf b;
@@ -110,7 +110,8 @@ static bool written_too(const struct dangling_refs_search *m, struct span key)
 
 /* True if an inheriting environment overrides the referring config or flag, which makes its
  * reference irrelevant. */
-static bool is_overridden(const struct deleted_target *t, enum link_kind kind, struct span name)
+static bool is_overridden(const struct deleted_target *t, enum reference_kind kind,
+                          struct span name)
 {
     for (size_t i = 0; i < t->at; i++) {
         struct found any;
@@ -127,7 +128,7 @@ static bool report_referrer(void *context, struct span key)
 {
     const struct deleted_target *t = context;
     struct dangling_refs_search *m = t->m;
-    enum link_kind kind;
+    enum reference_kind kind;
     struct span environment, name;
     if (++m->looked > REFERRERS_EXAMINED_MAX || m->n_told == CONFIG_FAULTS_MAX)
         return false;
@@ -169,7 +170,7 @@ static void check_environment(struct deleted_target *t, struct span environment)
                                 report_referrer, t);
 }
 
-void dangling_find_references(struct dangling_refs_search *m, enum link_kind kind,
+void dangling_find_references(struct dangling_refs_search *m, enum reference_kind kind,
                               struct span environment, struct span name)
 {
     struct deleted_target t = { .m = m, .kind = kind };
@@ -225,7 +226,7 @@ struct secret_referrers {
     struct config_errors faults;
 };
 
-static const char *link_kind_name(enum link_kind kind)
+static const char *link_kind_name(enum reference_kind kind)
 {
     static const char *const words[] = { [LINK_CONFIG] = "config",
                                          [LINK_FLAG] = "flag",
@@ -234,7 +235,7 @@ static const char *link_kind_name(enum link_kind kind)
     return words[kind];
 }
 
-void dangling_build_error(const struct config_callbacks *world, enum link_kind kind,
+void dangling_build_error(const struct config_callbacks *world, enum reference_kind kind,
                           struct span key, struct span environment, struct span name,
                           struct arena *arena, struct config_error *out)
 {
@@ -260,7 +261,7 @@ static bool report_secret_referrer(void *context, struct span key)
 {
     struct secret_referrers *l = context;
     struct config_error f = { 0 };
-    enum link_kind kind;
+    enum reference_kind kind;
     struct span environment, name;
     CHECK(link_parse_store_key(key, &kind, &environment, &name));
     dangling_build_error(l->world, kind, key, environment, name, l->arena, &f);

@@ -20,7 +20,7 @@ struct frame {
     struct span *first_secret; /* set only by report_hidden_secret, which receives the reference */
 };
 
-static bool expand_value(struct resolving *r, const struct frame *at, struct found in,
+static bool expand_value(struct resolve_context *r, const struct frame *at, struct found in,
                          struct found *out);
 
 bool resolve_has_references(struct span value)
@@ -41,7 +41,8 @@ static void write_config_name(struct buf *b, struct span key)
     buf_span(b, own);
 }
 
-static bool fail_reference(struct resolving *r, enum err e, const char *why, struct span reference)
+static bool fail_reference(struct resolve_context *r, enum err e, const char *why,
+                           struct span reference)
 {
     struct buf b;
     buf_open(&b, r->arena->alloc);
@@ -62,7 +63,7 @@ static void write_cycle_path(struct buf *b, const struct frame *at, const struct
 }
 
 /* True if the config is already being expanded. The error detail then lists the whole cycle. */
-static bool is_cycle(struct resolving *r, const struct frame *at, struct span key,
+static bool is_cycle(struct resolve_context *r, const struct frame *at, struct span key,
                      struct span environment)
 {
     const struct frame *p = at;
@@ -82,7 +83,7 @@ static bool is_cycle(struct resolving *r, const struct frame *at, struct span ke
 
 /* Counts JSON against the limit before parsing it: a small config can refer to a large one many
  * times. */
-static bool charge_parse(struct resolving *r, struct span json, struct span reference)
+static bool charge_parse(struct resolve_context *r, struct span json, struct span reference)
 {
     r->parsed += json.len;
     return r->parsed <= RESOLVE_PARSED_MAX ||
@@ -150,7 +151,7 @@ bool config_lookup_after_txn(const struct kv *kv, const struct kv_txn *txn, stru
     return there;
 }
 
-static bool may_read(struct resolving *r, struct span key)
+static bool may_read(struct resolve_context *r, struct span key)
 {
     struct request q = { .type = REQUEST_RANGE, .range = { .key = key } };
     return !r->world->permits || r->world->permits(r->world->context, &q) == ERR_OK;
@@ -165,8 +166,9 @@ static const char *why_missing(struct span environment)
     return "is no config here; create it, or write $${ for a literal ${";
 }
 
-static bool resolve_config(struct resolving *r, const struct frame *at, struct span environment,
-                           struct span key, struct span reference, struct found *out)
+static bool resolve_config(struct resolve_context *r, const struct frame *at,
+                           struct span environment, struct span key, struct span reference,
+                           struct found *out)
 {
     struct span parents[ENVIRONMENT_LEVELS_MAX], full = SPAN_NONE;
     struct found found;
@@ -177,7 +179,7 @@ static bool resolve_config(struct resolving *r, const struct frame *at, struct s
     size_t n = given ? r->levels
                      : environment_ancestry_after_txn(r->kv, r->txn, environment, r->revision,
                                                       r->arena, parents);
-    bool known = environment_ancestry_readable_at_revision(r->kv, r->revision, r->arena, chain, n);
+    bool known = environment_ancestry_is_uncompacted(r->kv, r->revision, r->arena, chain, n);
     for (size_t i = 0; i < n && !there && known; i++) {
         const struct kv_version *v;
         full = config_build_store_key(r->arena, chain[i], key);
@@ -213,7 +215,7 @@ static bool resolve_config(struct resolving *r, const struct frame *at, struct s
 
 /* ---- secrets ---- */
 
-static bool extract_field(struct resolving *r, struct span data, struct span member,
+static bool extract_field(struct resolve_context *r, struct span data, struct span member,
                           struct span reference, struct arena *scratch, struct found *out)
 {
     struct jdoc *doc;
@@ -242,7 +244,8 @@ static bool extract_field(struct resolving *r, struct span data, struct span mem
 }
 
 /* Resolves a secret reference. Without "#member" it yields the whole secret. */
-static bool resolve_secret(struct resolving *r, const struct reference *ref, struct found *out)
+static bool resolve_secret(struct resolve_context *r, const struct reference *ref,
+                           struct found *out)
 {
     struct span data, reference = ref->text;
     if (!r->secrets) { /* leave the reference unresolved */
@@ -271,7 +274,7 @@ static bool resolve_secret(struct resolving *r, const struct reference *ref, str
 
 /* "${vault:path#field}" and "${env:NAME}" are treated as secrets. On a member without such a
  * provider, "vault" and "env" are ordinary environment names. */
-static bool resolve_external(struct resolving *r, struct reference *ref, struct found *out)
+static bool resolve_external(struct resolve_context *r, struct reference *ref, struct found *out)
 {
     const uint8_t *hash = memrchr(ref->key.data, '#', ref->key.len);
     if (hash) {
@@ -287,7 +290,7 @@ static bool resolve_external(struct resolving *r, struct reference *ref, struct 
 
 /* ---- text ---- */
 
-static bool resolve_target(struct resolving *r, const struct frame *at, struct span text,
+static bool resolve_target(struct resolve_context *r, const struct frame *at, struct span text,
                            struct found *out)
 {
     struct reference ref;
@@ -316,7 +319,7 @@ static bool resolve_target(struct resolving *r, const struct frame *at, struct s
 }
 
 /* A search for a secret continues past references that fail, within the limits. */
-static bool resolve_reference(struct resolving *r, const struct frame *at, struct span text,
+static bool resolve_reference(struct resolve_context *r, const struct frame *at, struct span text,
                               struct found *out)
 {
     if (resolve_target(r, at, text, out))
@@ -326,7 +329,7 @@ static bool resolve_reference(struct resolving *r, const struct frame *at, struc
 }
 
 /* Extracts the reference at the start of text, without its braces. */
-static bool reference_at(struct resolving *r, struct span text, struct span *out)
+static bool reference_at(struct resolve_context *r, struct span text, struct span *out)
 {
     const uint8_t *end = memchr(text.data, '}', text.len);
     if (!end)
@@ -336,14 +339,14 @@ static bool reference_at(struct resolving *r, struct span text, struct span *out
     return true;
 }
 
-static bool charge_output(struct resolving *r, size_t n, struct span reference)
+static bool charge_output(struct resolve_context *r, size_t n, struct span reference)
 {
     r->bytes += n;
     return r->bytes <= RESOLVE_BYTES_MAX ||
            fail_reference(r, ERR_REFERENCE_LIMIT, "makes it too large", reference);
 }
 
-static bool append_output(struct resolving *r, struct buf *out, const void *data, size_t n,
+static bool append_output(struct resolve_context *r, struct buf *out, const void *data, size_t n,
                           struct span reference)
 {
     if (!charge_output(r, n, reference))
@@ -352,7 +355,7 @@ static bool append_output(struct resolving *r, struct buf *out, const void *data
     return true;
 }
 
-static bool expand_text(struct resolving *r, const struct frame *at, struct span text,
+static bool expand_text(struct resolve_context *r, const struct frame *at, struct span text,
                         struct buf *out)
 {
     while (text.len) {
@@ -389,7 +392,7 @@ static bool is_single_reference(struct span text)
     return end == text.data + text.len - 1 && end;
 }
 
-static bool expand_string(struct resolving *r, const struct frame *at, struct span text,
+static bool expand_string(struct resolve_context *r, const struct frame *at, struct span text,
                           struct jsonw *w)
 {
     struct buf b;
@@ -419,7 +422,7 @@ static const struct jdoc *find_string_value(const struct jdoc *v, size_t *skip)
 }
 
 /* Sets r->pointer to the string value with this index. */
-static void locate_failure(struct resolving *r, struct span json, size_t index,
+static void locate_failure(struct resolve_context *r, struct span json, size_t index,
                            struct arena *scratch)
 {
     struct jdoc *doc;
@@ -434,7 +437,7 @@ static void locate_failure(struct resolving *r, struct span json, size_t index,
 
 /* Parses only the strings with references, and copies the rest. A tree of the whole value would
  * cost far more. Stored JSON is written by config_write_json, which never escapes "${". */
-static bool expand_document(struct resolving *r, const struct frame *at, struct span json,
+static bool expand_document(struct resolve_context *r, const struct frame *at, struct span json,
                             struct buf *out)
 {
     struct arena scratch;
@@ -463,7 +466,7 @@ static bool expand_document(struct resolving *r, const struct frame *at, struct 
     return good;
 }
 
-static bool expand_value(struct resolving *r, const struct frame *at, struct found in,
+static bool expand_value(struct resolve_context *r, const struct frame *at, struct found in,
                          struct found *out)
 {
     struct buf b;
@@ -484,10 +487,10 @@ static bool expand_value(struct resolving *r, const struct frame *at, struct fou
 
 /* An error names only the reference that failed. If another one leads to a secret, this adds it to
  * the detail, so that clients do not pass the unresolved text to a program as a password. */
-static void report_hidden_secret(struct resolving *r, struct frame at, struct found in)
+static void report_hidden_secret(struct resolve_context *r, struct frame at, struct found in)
 {
     struct span secret = SPAN_NONE;
-    struct resolving search = *r;
+    struct resolve_context search = *r;
     search.secrets = false;
     search.on_secret = NULL;
     at.first_secret = &secret;
@@ -501,8 +504,8 @@ static void report_hidden_secret(struct resolving *r, struct frame at, struct fo
                                             SPAN("; the value also uses ${"), secret, SPAN("}")));
 }
 
-enum err resolve(struct resolving *r, struct span key, struct span environment, struct span value,
-                 uint8_t type, struct span *out)
+enum err resolve(struct resolve_context *r, struct span key, struct span environment,
+                 struct span value, uint8_t type, struct span *out)
 {
     struct frame at = { .key = key, .environment = environment };
     struct found found = { value, type };
@@ -518,11 +521,11 @@ enum err resolve(struct resolving *r, struct span key, struct span environment, 
     return r->err;
 }
 
-bool resolve_complete_template_hash(struct resolving *r, struct span key, struct span environment,
-                                    struct span value, uint8_t type)
+bool resolve_complete_template_hash(struct resolve_context *r, struct span key,
+                                    struct span environment, struct span value, uint8_t type)
 {
     CHECK(r->err != ERR_OK && r->needs_secret);
-    struct resolving again = *r;
+    struct resolve_context again = *r;
     again.secrets = false;
     again.hashes_templates = true;
     again.n = again.bytes = again.parsed = 0;
@@ -535,7 +538,7 @@ bool resolve_complete_template_hash(struct resolving *r, struct span key, struct
     return e == ERR_OK;
 }
 
-size_t resolve_reset_limits(struct resolving *r)
+size_t resolve_reset_limits(struct resolve_context *r)
 {
     /* The cost of a reference covers one environment's chain. A given chain can be longer. */
     size_t chains = r->chain ? (r->levels - 1) / ENVIRONMENT_LEVELS_MAX + 1 : 1;
@@ -544,7 +547,7 @@ size_t resolve_reset_limits(struct resolving *r)
     return work;
 }
 
-const char *resolve_error_message(const struct resolving *r, struct span key,
+const char *resolve_error_message(const struct resolve_context *r, struct span key,
                                   struct span environment, struct arena *arena)
 {
     struct span own, name;

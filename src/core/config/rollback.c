@@ -149,7 +149,7 @@ static bool report_flag_as_config(struct change_set *c, const struct kv *kv, str
     const struct kv_version *newest;
     struct request read = { .type = REQUEST_RANGE };
     struct span environment, name;
-    enum link_kind kind;
+    enum reference_kind kind;
     if (!link_parse_store_key(key, &kind, &environment, &name) || kind != LINK_CONFIG ||
         kv_versions(kv, key, 0, &newest, 1))
         return false;
@@ -170,7 +170,7 @@ static void report_missing_version(struct change_set *c, const struct kv *kv, st
 {
     const struct kv_version *newest;
     struct span environment = c->environment, name = c->keys[0];
-    enum link_kind kind = LINK_CONFIG;
+    enum reference_kind kind = LINK_CONFIG;
     (void)link_parse_store_key(c->keys[0], &kind, &environment, &name);
     const char *what = kind == LINK_FLAG ? "flag" : "config";
     const char *detail =

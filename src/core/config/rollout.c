@@ -119,15 +119,15 @@ static struct guard_requirements find_rollout_demands(const struct rollout *r, s
                                         : (struct guard_requirements){ .keys = *c };
 }
 
-bool rollout_may_be_bypassed_by_caller(const struct rollout *r, struct span key,
-                                       const struct config_callbacks *world, const struct kv *kv,
-                                       struct arena *arena)
+bool rollout_caller_may_bypass(const struct rollout *r, struct span key,
+                               const struct config_callbacks *callbacks, const struct kv *kv,
+                               struct arena *arena)
 {
-    struct change_set *c = items_of(r, world, arena);
+    struct change_set *c = items_of(r, callbacks, arena);
     c->items += rollout_plan_find_change(&r->plan, key) - r->plan.changes;
     c->n = c->cap = 1;
     struct guard_requirements demands = find_rollout_demands(r, c, kv, GUARD_ROLLOUT, arena);
-    return !demands.guarded || may_skip_stages(world, &demands);
+    return !demands.guarded || may_skip_stages(callbacks, &demands);
 }
 
 const struct rollout *rollout_drop_unauthorized_approvals(const struct rollout *r,
@@ -203,14 +203,14 @@ enum err rollout_authorize_command(const struct rollout *r, enum rollout_verb ve
 
 /* ---- starting a rollout ---- */
 
-static bool refuse(struct outcome *out, enum err e, const char *why)
+static bool refuse(struct change_outcome *out, enum err e, const char *why)
 {
     outcome_set_error(out, e, why);
     return false;
 }
 
 static bool read_items(struct rollout_start *s, const struct kv *kv, struct arena *arena,
-                       struct outcome *out)
+                       struct change_outcome *out)
 {
     struct change_set *c = s->set;
     struct draft d;
@@ -239,7 +239,7 @@ static bool read_items(struct rollout_start *s, const struct kv *kv, struct aren
     return out->kind == OUTCOME_WRITES;
 }
 
-static bool plan_changes(struct rollout_start *s, struct arena *arena, struct outcome *out)
+static bool plan_changes(struct rollout_start *s, struct arena *arena, struct change_outcome *out)
 {
     const struct change_set *c = s->set;
     struct rollout_plan *p = &s->rollout.plan;
@@ -296,15 +296,15 @@ static size_t count_leading_waves(const struct rollout_plan *p)
 static const char *check_staged(const struct rollout_plan *p, bool wave_limits)
 {
     size_t flags_from = count_leading_waves(p);
-    if ((p->n_waves && !guard_is_rollout_wave_small_enough(p->waves)) ||
-        (flags_from < p->n_waves && !guard_is_rollout_wave_small_enough(&p->waves[flags_from])))
+    if ((p->n_waves && !guard_wave_is_canary_sized(p->waves)) ||
+        (flags_from < p->n_waves && !guard_wave_is_canary_sized(&p->waves[flags_from])))
         return "a guard requires a rollout in stages: begin with a wave of at most 50%, or have a "
                "user with the verb approve start it";
     /* With "reporters", a wave's hash range is sized by counting only those users' clients, so it
      * could include all the other clients at once. An upgraded cluster prevents that by limiting
      * the number of clients per wave. An older one cannot, so there the first wave must select by
      * label. */
-    if (!wave_limits && p->reporters && rollout_plan_has_flags_or_configs(p, false) &&
+    if (!wave_limits && p->reporters && rollout_plan_has_change_of_kind(p, false) &&
         !(p->n_waves && ((p->waves->where && p->waves->where->n) || p->waves->each.len)))
         return "a guard requires a rollout in stages: until all members are upgraded, a rollout "
                "with reporters must begin with a wave that selects by label";
@@ -315,12 +315,12 @@ static const char *check_staged(const struct rollout_plan *p, bool wave_limits)
 }
 
 static bool plan_settings(struct rollout_start *s, const struct kv *kv, struct arena *arena,
-                          struct outcome *out)
+                          struct change_outcome *out)
 {
     struct rollout_plan *p = &s->rollout.plan;
     bool fixed;
-    const char *why = guard_merge_rollout_plans(impact_compute_for_change_set(s->set, kv, arena), p,
-                                                &fixed, arena);
+    const char *why = guard_merge_required_rollout_plans(
+        impact_compute_for_change_set(s->set, kv, arena), p, &fixed, arena);
     if (why)
         return refuse(out, ERR_GUARD_ROLLOUT, why);
     s->n_guard_gates = p->n_gates;
@@ -346,7 +346,7 @@ static bool plan_settings(struct rollout_start *s, const struct kv *kv, struct a
            refuse(out, ERR_GUARD_ROLLOUT, why);
 }
 
-static void check_free_slot(const struct config_callbacks *world, struct outcome *out)
+static void check_free_slot(const struct config_callbacks *world, struct change_outcome *out)
 {
     const struct rollout_set *active = rollout_active_set(world->rollouts);
     struct span user = user_quota_get_username(world);
@@ -379,7 +379,7 @@ static void set_start_compares(struct change_set *c, const struct kv *kv, struct
 }
 
 void rollout_validate_start_request(struct rollout_start *s, const struct kv *kv,
-                                    struct arena *arena, struct outcome *out)
+                                    struct arena *arena, struct change_outcome *out)
 {
     struct change_set *c = s->set;
     struct kv_range_result all = rollout_list_state_records(kv, 0, arena);
@@ -513,13 +513,13 @@ static const char *check_mixes(const struct rollout_start *s, const struct kv *k
     struct rollout_state largest = { .n_waves = p->n_waves - 1 };
     struct span *mixes = arena_zero(arena, p->n_changes * sizeof(*mixes));
     size_t bytes = 0;
-    for (size_t i = 0; i < p->n_changes && rollout_has_started_flag_waves(p, &largest); i++) {
+    for (size_t i = 0; i < p->n_changes && rollout_current_wave_is_for_flags(p, &largest); i++) {
         const struct change *x = &s->set->items[i];
         struct span mix;
         if (!p->changes[i].flag)
             continue;
-        const char *why = rollout_combine_old_and_new_flag(p, &largest, kv_value(x->before),
-                                                           x->value, arena, &mix);
+        const char *why =
+            rollout_build_split_flag(p, &largest, kv_value(x->before), x->value, arena, &mix);
         if (why)
             return key_error_message(x->key, why, arena);
         mixes[i] = mix;
@@ -581,7 +581,7 @@ static const char *build_final_txn(const struct rollout *r, struct change_set *c
                                             .approvals = r->plan.approvals,
                                             .accepted = true,
                                             .rollout = true };
-    struct outcome out;
+    struct change_outcome out;
     struct kv_txn guards;
     c->log = r->plan.change_log;
     change_set_drop_noops(c, kv, arena);
@@ -609,9 +609,8 @@ static bool has_gate(const struct rollout_plan *p, const struct rollout_gate *g)
  * clients, even if the plan omits it. A plan with the default waves requires two. */
 static size_t required_waves(const struct rollout_plan *p)
 {
-    return p->n_waves
-               ? p->n_waves + !rollout_wave_has_no_targeting_limits(&p->waves[p->n_waves - 1])
-               : 2;
+    return p->n_waves ? p->n_waves + !rollout_wave_targets_all_clients(&p->waves[p->n_waves - 1])
+                      : 2;
 }
 
 static const char *check_reached_plans(const struct rollout *r, const struct change_set *c,
@@ -624,8 +623,8 @@ static const char *check_reached_plans(const struct rollout *r, const struct cha
     bool fixed;
     wanted->environments = r->plan.environments;
     wanted->n_environments = r->plan.n_environments;
-    const char *why = guard_merge_rollout_plans(impact_compute_for_change_set(c, kv, arena), wanted,
-                                                &fixed, arena);
+    const char *why = guard_merge_required_rollout_plans(
+        impact_compute_for_change_set(c, kv, arena), wanted, &fixed, arena);
     if (why)
         return why;
     if (r->plan.n_environments && wanted->n_environments > r->plan.n_environments)
@@ -702,9 +701,9 @@ static const char *add_mixes(const struct rollout *r, const struct rollout_state
         struct span key = r->plan.changes[i].key, mix;
         if (!r->plan.changes[i].flag)
             continue;
-        const char *why = rollout_combine_old_and_new_flag(
-            &r->plan, next, kv_value(kv_get(kv, key, 0)), kv_value(staged_value(r, key, kv, arena)),
-            arena, &mix);
+        const char *why =
+            rollout_build_split_flag(&r->plan, next, kv_value(kv_get(kv, key, 0)),
+                                     kv_value(staged_value(r, key, kv, arena)), arena, &mix);
         if (why)
             return key_error_message(key, why, arena);
         ops[txn->n_success++] = put_op(staged_key(r->id, true, key, arena), mix, KV_JSON);
@@ -745,7 +744,7 @@ const char *rollout_build_step_txn(const struct rollout *r, const struct rollout
     if (done)
         return build_final_txn(r, c, kv, arena, out);
     *out = (struct kv_txn){ c->guards, c->ops, NULL, c->n_guards, c->n_ops, 0 };
-    return opens && rollout_has_started_flag_waves(&r->plan, next)
+    return opens && rollout_current_wave_is_for_flags(&r->plan, next)
                ? add_mixes(r, next, kv, arena, out)
                : NULL;
 }
@@ -806,7 +805,7 @@ static bool refers_to_plan(const struct rollout_plan *p, const struct kv_version
     enum { WORK_BYTES_MAX = 64 << 20 };
     static const struct config_callbacks anybody;
     struct read_set seen = { .arena = arena };
-    struct resolving r = { .world = &anybody, .kv = kv, .arena = arena, .seen = &seen };
+    struct resolve_context r = { .world = &anybody, .kv = kv, .arena = arena, .seen = &seen };
     struct span value;
     bool does =
         resolve(&r, kv_key(v), environment, kv_value(v), v->type, &value) == ERR_REFERENCE_LIMIT;

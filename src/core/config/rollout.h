@@ -21,7 +21,7 @@ struct rollout_start {
 /* Validates the changes as if they were written now, and builds the plan with the waves as
  * requested. The rollout can start if the outcome is OUTCOME_WRITES. */
 void rollout_validate_start_request(struct rollout_start *s, const struct kv *kv,
-                                    struct arena *arena, struct outcome *out);
+                                    struct arena *arena, struct change_outcome *out);
 /* Builds the transaction that stores the rollout. Call it in the same event loop iteration as
  * rollout_validate_start_request, once the waves are final. Returns an error message, or NULL. */
 const char *rollout_build_start_txn(struct rollout_start *s, const struct kv *kv,
@@ -44,9 +44,9 @@ bool rollout_build_prune_txn(const struct kv *kv, size_t keep, struct arena *are
 
 /* True if the caller may bypass the rollout by writing `key` with now=true. The guards that require
  * the rollout decide this, even if the write does not change the stored value. */
-bool rollout_may_be_bypassed_by_caller(const struct rollout *r, struct span key,
-                                       const struct config_callbacks *world, const struct kv *kv,
-                                       struct arena *arena);
+bool rollout_caller_may_bypass(const struct rollout *r, struct span key,
+                               const struct config_callbacks *callbacks, const struct kv *kv,
+                               struct arena *arena);
 
 /* These two functions check that the caller may view a rollout, or run a command on it. They return
  * the errors of machine_permits. *detail names the missing permission, or is NULL. */

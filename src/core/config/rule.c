@@ -2,7 +2,7 @@
 #include "base/check.h"
 #include "core/config/config_int.h"
 
-bool config_next_schema_or_guard_name_for_key(struct rule_walk *w)
+bool config_rule_iterator_next(struct rule_iterator *w)
 {
     if (!w->begun) {
         w->begun = true;
@@ -20,7 +20,7 @@ bool config_next_schema_or_guard_name_for_key(struct rule_walk *w)
     return true;
 }
 
-struct span config_build_schema_or_guard_key(enum keys_name kind, struct span name,
+struct span config_build_schema_or_guard_key(enum keys_prefix_id kind, struct span name,
                                              struct arena *arena)
 {
     struct span root = keys_prefix(kind);
@@ -31,13 +31,13 @@ struct span config_build_schema_or_guard_key(enum keys_name kind, struct span na
     return span_of(p, root.len + name.len);
 }
 
-const struct kv_version *config_rule_find(const struct kv *kv, enum keys_name kind,
+const struct kv_version *config_rule_find(const struct kv *kv, enum keys_prefix_id kind,
                                           struct span name, struct arena *arena)
 {
     return kv_get(kv, config_build_schema_or_guard_key(kind, name, arena), 0);
 }
 
-int64_t config_rule_count(const struct kv *kv, enum keys_name kind, struct arena *arena)
+int64_t config_rule_count(const struct kv *kv, enum keys_prefix_id kind, struct arena *arena)
 {
     struct kv_range all = { .key = keys_prefix(kind), .count_only = true };
     struct kv_range_result r;
@@ -47,7 +47,8 @@ int64_t config_rule_count(const struct kv *kv, enum keys_name kind, struct arena
     return r.count;
 }
 
-struct kv_compare config_build_prefix_unchanged_compare(const struct kv *kv, enum keys_name keys)
+struct kv_compare config_build_prefix_unchanged_compare(const struct kv *kv,
+                                                        enum keys_prefix_id keys)
 {
     return (struct kv_compare){ .key = keys_prefix(keys),
                                 .range_end = keys_prefix_end(keys),

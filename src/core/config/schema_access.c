@@ -3,8 +3,7 @@
  * before validation, unless the user may read the value. */
 #include "core/config/impact.h"
 
-bool schema_author_is_caller_with_limited_read(const struct impact *m,
-                                               const struct kv_version *schema)
+bool schema_author_is_restricted_caller(const struct impact *m, const struct kv_version *schema)
 {
     /* Ask whether the caller may read all configs. As a side effect, `permits` stores the caller's
      * name in r.author. */
@@ -37,12 +36,12 @@ bool schema_validation_would_leak_value(struct impact *m, const struct impact_va
          * if it violates the schema, so validation reveals nothing about it. */
         return false;
     for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++) {
-        struct resolving r = { .world = &anybody,
-                               .kv = m->kv,
-                               .arena = scratch,
-                               .txn = side == IMPACT_AFTER ? m->txn : NULL,
-                               .on_lookup = on_lookup,
-                               .on_lookup_context = &s };
+        struct resolve_context r = { .world = &anybody,
+                                     .kv = m->kv,
+                                     .arena = scratch,
+                                     .txn = side == IMPACT_AFTER ? m->txn : NULL,
+                                     .on_lookup = on_lookup,
+                                     .on_lookup_context = &s };
         struct found value = v->stored[side];
         if (!v->source[side].len)
             continue;

@@ -4,23 +4,23 @@
 #include "core/config/share.h"
 #include "base/check.h"
 
-struct span user_quota_get_username(const struct config_callbacks *world)
+struct span user_quota_get_username(const struct config_callbacks *callbacks)
 {
     struct request admin = { .type = REQUEST_COMPACT }, who = { .type = REQUEST_TXN };
-    if (!world->permits || world->permits(world->context, &admin) == ERR_OK)
+    if (!callbacks->permits || callbacks->permits(callbacks->context, &admin) == ERR_OK)
         return SPAN_NONE;
-    return world->permits(world->context, &who) == ERR_OK ? who.author : SPAN_NONE;
+    return callbacks->permits(callbacks->context, &who) == ERR_OK ? who.author : SPAN_NONE;
 }
 
-bool user_quota_is_exhausted(size_t own, size_t total, size_t limit)
+bool user_quota_is_exhausted(size_t user_count, size_t total_count, size_t limit)
 {
-    return own + total >= limit;
+    return user_count + total_count >= limit;
 }
 
-bool user_key_quota_is_exhausted(const struct config_callbacks *world, const struct kv *kv,
+bool user_key_quota_is_exhausted(const struct config_callbacks *callbacks, const struct kv *kv,
                                  struct span prefix, size_t limit, struct arena *arena)
 {
-    struct span user = user_quota_get_username(world);
+    struct span user = user_quota_get_username(callbacks);
     struct kv_range all = { .key = prefix,
                             .range_end = kv_prefix_end(prefix, arena),
                             .limit = (int64_t)limit };

@@ -43,14 +43,14 @@ static enum err read_config(struct search *s, const struct impact_value *v, enum
     struct config_callbacks anybody = { .provides = m->world->provides,
                                         .context = m->world->context };
     struct rollout_view view = { .set = s->rollouts, .kv = m->kv, .in = in };
-    struct resolving r = { .world = &anybody,
-                           .kv = m->kv,
-                           .arena = &s->scratch,
-                           .txn = side == IMPACT_AFTER ? m->txn : NULL,
-                           .seen = in ? m->seen : NULL,
-                           .view = &view,
-                           .on_lookup = on_lookup,
-                           .on_lookup_context = s };
+    struct resolve_context r = { .world = &anybody,
+                                 .kv = m->kv,
+                                 .arena = &s->scratch,
+                                 .txn = side == IMPACT_AFTER ? m->txn : NULL,
+                                 .seen = in ? m->seen : NULL,
+                                 .view = &view,
+                                 .on_lookup = on_lookup,
+                                 .on_lookup_context = s };
     struct span chain[ENVIRONMENT_LEVELS_MAX];
     size_t levels =
         environment_ancestry_after_txn(m->kv, r.txn, v->environment->name, 0, r.arena, chain);
@@ -108,25 +108,27 @@ static void visit_values(struct search *s, const struct impact *m)
             visit_subsets(s, v, 0, 0);
 }
 
-void impact_for_each_rollout_config(struct impact *write, struct impact *all,
-                                    staged_config_callback *visit, void *context)
+void impact_for_each_config_shared_with_rollout(struct impact *write, struct impact *worst_case,
+                                                staged_config_callback *visit, void *context)
 {
     struct search s = {
-        .write = write, .rollouts = all->rollouts, .visit = visit, .context = context
+        .write = write, .rollouts = worst_case->rollouts, .visit = visit, .context = context
     };
     struct arena arena;
     arena_open(&s.scratch, write->arena->alloc);
     arena_open(&arena, write->arena->alloc);
-    visit_values(&s, all);
+    visit_values(&s, worst_case);
     /* A value that is being rolled out may refer to a written key. Such references are not indexed,
-     * so `all` can miss affected configs. In that case, also visit every config that each rollout
-     * affects. */
-    bool more = impact_may_affect_rollout_values(all);
+     * so `worst_case` can miss affected configs. In that case, also visit every config that each
+     * rollout affects. */
+    bool more = impact_may_affect_rollout_values(worst_case);
     for (size_t i = 0; more && i < s.rollouts->n && !write->over; i++) {
         struct kv_txn txn;
-        struct impact m = {
-            .world = all->world, .kv = all->kv, .txn = &txn, .arena = &arena, .ignore_values = true
-        };
+        struct impact m = { .world = worst_case->world,
+                            .kv = worst_case->kv,
+                            .txn = &txn,
+                            .arena = &arena,
+                            .ignore_values = true };
         if (rollout_build_final_write_txn(s.rollouts->items[i], m.kv, &arena, &txn))
             impact_compute(&m, 0, txn.n_success);
         impact_charge_work_budget(write, m.work);
@@ -270,17 +272,18 @@ static bool may_break_mix(const struct impact *all, const struct impact_value *v
            rollout_find_by_changed_key(all->rollouts, v->source[IMPACT_AFTER]);
 }
 
-const struct rollout *impact_find_rollout_with_broken_flag(struct impact *all,
-                                                           struct arena *scratch)
+const struct rollout *impact_find_rollout_broken_by_write(struct impact *worst_case,
+                                                          struct arena *scratch)
 {
-    const struct rollout *r = find_user_of_removed_rule(all, scratch);
+    const struct rollout *r = find_user_of_removed_rule(worst_case, scratch);
     struct map checked;
     map_open(&checked, scratch->alloc);
-    for (const struct impact_value *v = all->values; v && !r && !all->over; v = v->next) {
-        if (!may_break_mix(all, v) || map_get(&checked, (uintptr_t)v->environment))
+    for (const struct impact_value *v = worst_case->values; v && !r && !worst_case->over;
+         v = v->next) {
+        if (!may_break_mix(worst_case, v) || map_get(&checked, (uintptr_t)v->environment))
             continue;
         map_set(&checked, (uintptr_t)v->environment, v->environment);
-        r = find_broken_mix(all, v->environment, scratch);
+        r = find_broken_mix(worst_case, v->environment, scratch);
         arena_reset(scratch);
     }
     map_close(&checked);

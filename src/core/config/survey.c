@@ -72,7 +72,9 @@ static bool find_violation(struct surveyor *s, struct found value, struct config
 static void survey_value(struct surveyor *s, const struct kv_version *v, struct span environment,
                          struct span key)
 {
-    struct resolving r = { .world = s->world, .kv = s->kv, .arena = &s->scratch, .view = s->view };
+    struct resolve_context r = {
+        .world = s->world, .kv = s->kv, .arena = &s->scratch, .view = s->view
+    };
     struct config_error f = { .environment = environment, .key = key };
     struct found value = { kv_value(v), v->type };
     s->over = s->over || s->visits++ == SURVEY_VALUES_MAX || s->bytes > SURVEY_BYTES_MAX ||
@@ -167,13 +169,13 @@ static void load_declared(struct surveyor *s)
             s->kv, span_from(kv_key(found.items[i]), all.key.len), s->arena, s->declared[i].chain);
 }
 
-void schema_validate_existing_configs(const struct config_callbacks *world, const struct kv *kv,
+void schema_validate_existing_configs(const struct config_callbacks *callbacks, const struct kv *kv,
                                       struct span name, struct span text, struct arena *arena,
                                       struct schema_validation_result *out)
 {
-    struct schema *schema = schemas_compile_uncached(world->schemas, text);
+    struct schema *schema = schemas_compile_uncached(callbacks->schemas, text);
     struct surveyor s = {
-        .world = world, .kv = kv, .schema = schema, .name = name, .arena = arena, .out = out
+        .world = callbacks, .kv = kv, .schema = schema, .name = name, .arena = arena, .out = out
     };
     struct span environment, from = SPAN_NONE;
     *out = (struct schema_validation_result){ .complete = true };
@@ -181,8 +183,8 @@ void schema_validate_existing_configs(const struct config_callbacks *world, cons
         return;
     arena_open(&s.scratch, arena->alloc);
     load_declared(&s);
-    if (world->rollouts)
-        survey_rollouts(&s, rollout_active_set(world->rollouts));
+    if (callbacks->rollouts)
+        survey_rollouts(&s, rollout_active_set(callbacks->rollouts));
     for (int i = 0; !s.over && environment_iterate_names(kv, &from, arena, &environment); i++) {
         s.over = i == ENVIRONMENTS_MAX;
         if (!s.over)

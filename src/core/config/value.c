@@ -43,21 +43,21 @@ static bool read_type(const struct jdoc *value, const struct jdoc *type, uint8_t
 }
 
 bool config_value_from_json(const struct jdoc *value, const struct jdoc *type, struct arena *arena,
-                            struct span *out, uint8_t *kind, const char **member,
+                            struct span *out, uint8_t *out_type, const char **error_field,
                             const char **detail)
 {
     struct buf b;
     struct jsonw w;
     bool good = true;
-    if (!read_type(value, type, kind, member, detail))
+    if (!read_type(value, type, out_type, error_field, detail))
         return false;
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
-    *member = "value";
+    *error_field = "value";
     *detail = "must be base64";
-    if (*kind == KV_STRING)
+    if (*out_type == KV_STRING)
         buf_span(&b, value->text);
-    else if (*kind == KV_BYTES)
+    else if (*out_type == KV_BYTES)
         good = base64_decode(value->text, false, &b);
     else
         config_write_json(&w, value);
@@ -66,10 +66,10 @@ bool config_value_from_json(const struct jdoc *value, const struct jdoc *type, s
 }
 
 enum err config_value_parse(struct span value, uint8_t type, struct arena *arena, struct jdoc **out,
-                            struct jdoc_fault *fault)
+                            struct jdoc_fault *error)
 {
     if (type == KV_NUMBER || type == KV_BOOLEAN || type == KV_JSON)
-        return jdoc_read(value, arena, out, fault);
+        return jdoc_read(value, arena, out, error);
     struct jdoc *text = ARENA_NEW(arena, struct jdoc);
     text->type = JDOC_STRING;
     text->text = value;

@@ -241,7 +241,7 @@ static bool breaks_flag(struct variant_checker *c, struct span written, const st
 {
     struct request read = { .type = REQUEST_RANGE, .range = { .key = kv_key(v) } };
     struct span environment, name, definition, missing;
-    enum link_kind kind;
+    enum reference_kind kind;
     c->work += 16 + kv_value(v).len;
     if (!link_flag_may_refer(kv_value(v)) ||
         !link_parse_store_key(kv_key(v), &kind, &environment, &name))
@@ -286,12 +286,12 @@ static bool breaks_any_flag(struct variant_checker *c, struct span written, stru
 
 /* ---- for the validator ---- */
 
-struct variant_checker *variant_checker_open(const struct config_callbacks *world,
+struct variant_checker *variant_checker_open(const struct config_callbacks *callbacks,
                                              const struct kv *kv, const struct kv_txn *txn,
                                              struct arena *arena)
 {
     struct variant_checker *c = ARENA_NEW(arena, struct variant_checker);
-    *c = (struct variant_checker){ .world = world, .kv = kv, .after.txn = txn };
+    *c = (struct variant_checker){ .world = callbacks, .kv = kv, .after.txn = txn };
     arena_open(&c->before.arena, arena->alloc);
     arena_open(&c->after.arena, arena->alloc);
     return c;
@@ -317,7 +317,7 @@ bool variant_checker_find_undefined_variant(struct variant_checker *c, const str
                                             struct arena *scratch, struct arena *arena,
                                             struct config_error *out)
 {
-    enum link_kind kind;
+    enum reference_kind kind;
     struct span environment, name, missing;
     if (!link_parse_store_key(put->key, &kind, &environment, &name))
         return false;

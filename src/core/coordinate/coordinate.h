@@ -117,7 +117,7 @@ struct coordinate_result {
     bool with_value;
     bool absent; /* get-or-empty found no key, so the indexes are 0 */
     /* True if this result comes from get-tree. Another write can delete such a key before the
-     * transaction commits, and no compare detects that. consul_kv_omit_deleted_keys_in_result
+     * transaction commits, and no compare detects that. consul_kv_drop_deleted_keys_from_result
      * removes those results afterwards. */
     bool unguarded;
 };
@@ -163,8 +163,9 @@ enum err consul_kv_plan_txn(const struct kv *kv, int64_t now_ms, const struct co
 struct kv_txn consul_kv_plan_to_txn(const struct consul_kv_plan *plan, struct arena *arena);
 /* Removes from the results of get-tree the keys that were deleted between building the transaction
  * and applying it. Call it right after the transaction was applied. */
-void consul_kv_omit_deleted_keys_in_result(struct consul_kv_plan *plan, const struct kv *kv,
-                                           const struct kv_txn_result *result, struct arena *arena);
+void consul_kv_drop_deleted_keys_from_result(struct consul_kv_plan *plan, const struct kv *kv,
+                                             const struct kv_txn_result *result,
+                                             struct arena *arena);
 
 /* Builds the transaction that releases the lock on `key` after its session has ended. The write
  * wakes blocking queries on the key.

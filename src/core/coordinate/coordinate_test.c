@@ -383,8 +383,8 @@ TEST(coordinate_get_tree_omits_a_key_deleted_before_the_commit)
     EXPECT_ERROR(run_one(COORDINATE_DELETE, "", "", 0), "");
     EXPECT(plan.n_told == 2 && holds(&plan));
     write_ops(plan.ops, plan.n_ops);
-    consul_kv_omit_deleted_keys_in_result(&plan, w.kv, &(struct kv_txn_result){ true, &deleted, 1 },
-                                          &w.arena);
+    consul_kv_drop_deleted_keys_from_result(&plan, w.kv,
+                                            &(struct kv_txn_result){ true, &deleted, 1 }, &w.arena);
     EXPECT(plan.n_told == 1 && span_is(plan.told[0].entry.key, "other"));
     EXPECT(teardown());
 }

@@ -719,8 +719,9 @@ static bool changes_something(const struct kv_txn_result *result)
     return false;
 }
 
-void consul_kv_omit_deleted_keys_in_result(struct consul_kv_plan *plan, const struct kv *kv,
-                                           const struct kv_txn_result *result, struct arena *arena)
+void consul_kv_drop_deleted_keys_from_result(struct consul_kv_plan *plan, const struct kv *kv,
+                                             const struct kv_txn_result *result,
+                                             struct arena *arena)
 {
     int64_t before = kv_revision(kv) - changes_something(result);
     size_t kept = 0;

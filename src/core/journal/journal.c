@@ -101,13 +101,13 @@ static void append(struct journal *j, const struct journal_entry *line)
     write_line(line, &j->bytes);
 }
 
-void journal_add(struct journal *j, const struct journal_entry *line)
+void journal_add(struct journal *j, const struct journal_entry *entry)
 {
-    CHECK(line->what > 0 && line->what < JOURNAL_WHAT_END && line->at_ms >= 0);
+    CHECK(entry->what > 0 && entry->what < JOURNAL_WHAT_END && entry->at_ms >= 0);
     while (j->n == JOURNAL_LINES_MAX ||
-           (j->n && journal_get_entry(j, 0).at_ms < line->at_ms - JOURNAL_DAYS_MAX * DAY_MS))
+           (j->n && journal_get_entry(j, 0).at_ms < entry->at_ms - JOURNAL_DAYS_MAX * DAY_MS))
         drop_oldest(j);
-    append(j, line);
+    append(j, entry);
 }
 
 size_t journal_count(const struct journal *j)
@@ -125,23 +125,23 @@ struct journal_entry journal_get_entry(const struct journal *j, size_t i)
     return out;
 }
 
-const char *journal_kind_name(uint8_t what)
+const char *journal_kind_name(uint8_t event)
 {
-    CHECK(what > 0 && what < JOURNAL_WHAT_END);
-    return names[what].kind;
+    CHECK(event > 0 && event < JOURNAL_WHAT_END);
+    return names[event].kind;
 }
 
-const char *journal_action_name(uint8_t what)
+const char *journal_action_name(uint8_t event)
 {
-    CHECK(what > 0 && what < JOURNAL_WHAT_END);
-    return names[what].action;
+    CHECK(event > 0 && event < JOURNAL_WHAT_END);
+    return names[event].action;
 }
 
-void journal_set_member_change_author(struct journal *j, int64_t at_ms, struct span who)
+void journal_set_member_change_author(struct journal *j, int64_t at_ms, struct span author)
 {
     j->expected_ms = at_ms;
     buf_reset(&j->expected);
-    buf_span(&j->expected, truncate_text(who));
+    buf_span(&j->expected, truncate_text(author));
 }
 
 struct span journal_get_member_change_author(const struct journal *j, int64_t *at_ms)

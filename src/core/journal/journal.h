@@ -40,17 +40,17 @@ struct journal;
 struct journal *journal_open(struct alloc *alloc);
 void journal_close(struct journal *j);
 
-void journal_add(struct journal *j, const struct journal_entry *line);
+void journal_add(struct journal *j, const struct journal_entry *entry);
 size_t journal_count(const struct journal *j);
 /* Returns journal entry i, where 0 is the oldest. Its spans are valid until the next
  * journal_add. */
 struct journal_entry journal_get_entry(const struct journal *j, size_t i);
-const char *journal_kind_name(uint8_t what);   /* for example "user" */
-const char *journal_action_name(uint8_t what); /* for example "added" */
+const char *journal_kind_name(uint8_t event);   /* for example "user" */
+const char *journal_action_name(uint8_t event); /* for example "added" */
 
 /* Records who requested the next membership change. The Raft entry that makes the change does not
  * name a user, so the journal takes the name from here. */
-void journal_set_member_change_author(struct journal *j, int64_t at_ms, struct span who);
+void journal_set_member_change_author(struct journal *j, int64_t at_ms, struct span author);
 struct span journal_get_member_change_author(const struct journal *j, int64_t *at_ms);
 
 /* Returns the id of the cluster that this state belongs to, or 0 if it is not recorded yet. */

@@ -35,7 +35,7 @@ __attribute__((constructor)) static void fill_prefix_ends(void)
     }
 }
 
-struct span keys_prefix_end(enum keys_name name)
+struct span keys_prefix_end(enum keys_prefix_id name)
 {
     return span_of(ends[name].bytes, keys_rows[name].prefix.len);
 }
@@ -60,31 +60,31 @@ static const struct keys_row *row_of(struct span key)
     return i < 0 ? NULL : &keys_rows[i];
 }
 
-bool keys_has_access_rule(struct span key, enum keys_who who, unsigned level)
+bool keys_has_access_rule(struct span key, enum keys_access_rule rule, unsigned level)
 {
     const struct keys_row *row = row_of(key);
-    return row && row->who == who && level >= row->since;
+    return row && row->who == rule && level >= row->since;
 }
 
-enum keys_raw keys_get_raw_access_protection(struct span key, struct span end)
+enum keys_protection keys_get_range_protection_level(struct span key, struct span end)
 {
     int own = keys_find_reserved_prefix(key);
     if (!end.len)
-        return own < 0 ? KEYS_RAW_OPEN : (enum keys_raw)keys_rows[own].raw;
+        return own < 0 ? KEYS_RAW_OPEN : (enum keys_protection)keys_rows[own].raw;
     if (end.len == 1 && !end.data[0])
         end = KEYS_RESERVED_END;
     if (span_compare(key, KEYS_RESERVED_END) >= 0 || span_compare(end, KEYS_RESERVED) <= 0)
         return KEYS_RAW_OPEN;
     /* If the whole range lies within the key's longest reserved prefix, ignore the rules of shorter
      * prefixes. */
-    bool inside = own >= 0 && span_compare(end, keys_prefix_end((enum keys_name)own)) <= 0;
+    bool inside = own >= 0 && span_compare(end, keys_prefix_end((enum keys_prefix_id)own)) <= 0;
     uint8_t strictest = KEYS_RAW_OPEN;
     for (int i = inside ? own : 0; i < KEYS_COUNT && span_compare(keys_rows[i].prefix, end) < 0;
          i++)
         if (keys_rows[i].raw > strictest &&
-            span_compare(key, keys_prefix_end((enum keys_name)i)) < 0)
+            span_compare(key, keys_prefix_end((enum keys_prefix_id)i)) < 0)
             strictest = keys_rows[i].raw;
-    return (enum keys_raw)strictest;
+    return (enum keys_protection)strictest;
 }
 
 /* ---- keys whose permissions derive from other keys ---- */
@@ -103,9 +103,8 @@ static bool replace_prefix(struct span key, struct span from, struct span to,
     return true;
 }
 
-bool keys_map_permission_to_reserved_range(enum keys_name right, struct span key, struct span end,
-                                           unsigned level, struct keys_buffer *from,
-                                           struct keys_buffer *to)
+bool keys_permission_to_key_range(enum keys_prefix_id right, struct span key, struct span end,
+                                  unsigned level, struct keys_buffer *from, struct keys_buffer *to)
 {
     const struct keys_row *row = row_of(key);
     CHECK(keys_rows[right].who == KEYS_WHO_RIGHT);
@@ -115,17 +114,17 @@ bool keys_map_permission_to_reserved_range(enum keys_name right, struct span key
            (!end.len || replace_prefix(end, row->prefix, keys_prefix(right), to));
 }
 
-bool keys_get_key_described_by_change_log(struct span key, struct keys_buffer *out)
+bool keys_parse_change_log_key(struct span key, struct keys_buffer *out)
 {
     const struct keys_row *row = row_of(key);
     return row && row->who == KEYS_WHO_REASONS &&
            replace_prefix(key, row->prefix, SPAN("confman/"), out);
 }
 
-bool keys_is_state_key_of_draft(struct span proposal, struct span key)
+bool keys_is_draft_state_key(struct span draft, struct span key)
 {
-    return keys_has_access_rule(proposal, KEYS_WHO_PROPOSALS, UINT32_MAX) &&
-           span_starts(key, proposal) && span_is(span_from(key, proposal.len), "/state");
+    return keys_has_access_rule(draft, KEYS_WHO_PROPOSALS, UINT32_MAX) && span_starts(key, draft) &&
+           span_is(span_from(key, draft.len), "/state");
 }
 
 /* ---- histories ---- */
@@ -147,14 +146,14 @@ bool keys_range_keeps_history(struct span key, struct span end)
     return end.len == n + 1 && end.data[n] == '/' + 1 && memcmp(end.data, row->prefix.data, n) == 0;
 }
 
-struct span keys_seek_next_prefix_with_history(struct span at)
+struct span keys_seek_next_prefix_with_history(struct span from)
 {
     for (size_t i = 0; i < KEYS_COUNT; i++) {
         if (!keys_rows[i].history)
             continue;
-        if (span_starts(at, keys_rows[i].prefix))
-            return at;
-        if (span_compare(at, keys_rows[i].prefix) < 0)
+        if (span_starts(from, keys_rows[i].prefix))
+            return from;
+        if (span_compare(from, keys_rows[i].prefix) < 0)
             return keys_rows[i].prefix;
     }
     return SPAN_NONE;

@@ -7,14 +7,14 @@
 #include <stdint.h>
 #include "base/span.h"
 
-enum keys_name {
+enum keys_prefix_id {
 #define KEYS(NAME, prefix, history, who, raw, region, since, text) KEYS_##NAME,
 #include "core/keys/keys.def"
 #undef KEYS
     KEYS_COUNT
 };
 
-enum keys_who {
+enum keys_access_rule {
     KEYS_WHO_PLAIN,
     KEYS_WHO_VERBS,
     KEYS_WHO_RIGHT,
@@ -27,7 +27,7 @@ enum keys_who {
 
 /* How a reserved prefix is protected from raw key access, such as etcd's API (see keys.def).
  * Ordered from least to most protected. */
-enum keys_raw { KEYS_RAW_OPEN, KEYS_RAW_READ, KEYS_RAW_HIDDEN };
+enum keys_protection { KEYS_RAW_OPEN, KEYS_RAW_READ, KEYS_RAW_HIDDEN };
 
 enum keys_region {
     KEYS_REGION_HOME,
@@ -39,15 +39,15 @@ enum keys_region {
 struct keys_row {
     struct span prefix;
     bool history;
-    /* `who` is the access rule (enum keys_who); `since` is the cluster version from which it
-     * applies. */
+    /* `who` is the access rule (enum keys_access_rule); `since` is the cluster version from which
+     * it applies. */
     uint8_t who, since;
     uint8_t region; /* enum keys_region */
-    uint8_t raw;    /* enum keys_raw */
+    uint8_t raw;    /* enum keys_protection */
 };
 extern const struct keys_row keys_rows[KEYS_COUNT];
 
-static inline struct span keys_prefix(enum keys_name name)
+static inline struct span keys_prefix(enum keys_prefix_id name)
 {
     return keys_rows[name].prefix;
 }
@@ -66,16 +66,16 @@ static inline bool keys_is_reserved(struct span key)
 }
 
 /* Returns the first key after all keys with the prefix. */
-struct span keys_prefix_end(enum keys_name name);
+struct span keys_prefix_end(enum keys_prefix_id name);
 
 /* Returns the index in keys_rows of the longest reserved prefix that matches the key, or -1. */
 int keys_find_reserved_prefix(struct span key);
-/* True if the access rule `who` applies to the key at the given cluster version. */
-bool keys_has_access_rule(struct span key, enum keys_who who, unsigned cluster_version);
+/* True if the access rule `rule` applies to the key at the given cluster version. */
+bool keys_has_access_rule(struct span key, enum keys_access_rule rule, unsigned cluster_version);
 
 /* Returns the strictest protection of any key in [key, end), whether it exists or not. As in etcd's
  * API, an empty `end` means `key` alone, and "\0" means all keys from `key` on. */
-enum keys_raw keys_get_raw_access_protection(struct span key, struct span end);
+enum keys_protection keys_get_range_protection_level(struct span key, struct span end);
 
 /* ---- keys whose permissions derive from other keys ---- */
 
@@ -89,17 +89,17 @@ struct keys_buffer {
  * reserved prefix, such as "confman/put/". Sets `from` and `to` to the reserved range that grants
  * `permission` on [key, end), or on `key` alone if `end` is empty. `permission` must be a row of
  * keys.def with KEYS_WHO_RIGHT. Returns false if the permission does not apply to these keys. */
-bool keys_map_permission_to_reserved_range(enum keys_name permission, struct span key,
-                                           struct span end, unsigned cluster_version,
-                                           struct keys_buffer *from, struct keys_buffer *to);
+bool keys_permission_to_key_range(enum keys_prefix_id permission, struct span key, struct span end,
+                                  unsigned cluster_version, struct keys_buffer *from,
+                                  struct keys_buffer *to);
 
 /* If the key stores the reason (change log) for a change to another key, computes that other key.
  * Otherwise returns false. */
-bool keys_get_key_described_by_change_log(struct span key, struct keys_buffer *out);
+bool keys_parse_change_log_key(struct span key, struct keys_buffer *out);
 
-/* True if `key` holds the state of the draft `proposal`, so that writing it marks the draft as
+/* True if `key` holds the state of the draft `draft`, so that writing it marks the draft as
  * applied. */
-bool keys_is_state_key_of_draft(struct span proposal, struct span key);
+bool keys_is_draft_state_key(struct span draft, struct span key);
 
 /* ---- histories ---- */
 
@@ -109,6 +109,6 @@ bool keys_is_history_retained(struct span key);
 /* True if all keys in [key, end) keep their history. False if the range spans several prefixes. */
 bool keys_range_keeps_history(struct span key, struct span end);
 
-/* Helps a scan skip the keys whose history is not kept. Returns `at` if it lies in a prefix that
+/* Helps a scan skip the keys whose history is not kept. Returns `from` if it lies in a prefix that
  * keeps history, else the start of the next such prefix, or SPAN_NONE if there is none. */
-struct span keys_seek_next_prefix_with_history(struct span at);
+struct span keys_seek_next_prefix_with_history(struct span from);

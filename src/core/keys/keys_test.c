@@ -26,16 +26,16 @@ TEST(keys_ranges_that_keep_their_history)
 
 TEST(keys_raw_protection_of_ranges)
 {
-    EXPECT(keys_get_raw_access_protection(SPAN("a"), SPAN("confman/")) == KEYS_RAW_OPEN);
-    EXPECT(keys_get_raw_access_protection(SPAN("confman0"), SPAN("\0")) == KEYS_RAW_OPEN);
-    EXPECT(keys_get_raw_access_protection(SPAN_NONE, SPAN("\0")) == KEYS_RAW_HIDDEN);
-    EXPECT(keys_get_raw_access_protection(SPAN("confman/flag"), SPAN("confman/flah")) ==
+    EXPECT(keys_get_range_protection_level(SPAN("a"), SPAN("confman/")) == KEYS_RAW_OPEN);
+    EXPECT(keys_get_range_protection_level(SPAN("confman0"), SPAN("\0")) == KEYS_RAW_OPEN);
+    EXPECT(keys_get_range_protection_level(SPAN_NONE, SPAN("\0")) == KEYS_RAW_HIDDEN);
+    EXPECT(keys_get_range_protection_level(SPAN("confman/flag"), SPAN("confman/flah")) ==
            KEYS_RAW_OPEN);
-    EXPECT(keys_get_raw_access_protection(SPAN("confman/flag/"), SPAN("confman/h")) ==
+    EXPECT(keys_get_range_protection_level(SPAN("confman/flag/"), SPAN("confman/h")) ==
            KEYS_RAW_READ);
-    EXPECT(keys_get_raw_access_protection(SPAN("confman/config/"), SPAN("confman/d")) ==
+    EXPECT(keys_get_range_protection_level(SPAN("confman/config/"), SPAN("confman/d")) ==
            KEYS_RAW_HIDDEN);
-    EXPECT(keys_get_raw_access_protection(SPAN("confman/seal-config"), SPAN("confman/seal0")) ==
+    EXPECT(keys_get_range_protection_level(SPAN("confman/seal-config"), SPAN("confman/seal0")) ==
            KEYS_RAW_HIDDEN);
 }
 
@@ -66,7 +66,7 @@ TEST(keys_rows_are_in_order_and_apart)
     for (int i = 0; i < KEYS_COUNT; i++) {
         EXPECT(!i || span_compare(keys_rows[i - 1].prefix, keys_rows[i].prefix) < 0);
         EXPECT(keys_find_reserved_prefix(keys_rows[i].prefix) == i);
-        EXPECT(keys_find_reserved_prefix(keys_prefix_end((enum keys_name)i)) != i);
+        EXPECT(keys_find_reserved_prefix(keys_prefix_end((enum keys_prefix_id)i)) != i);
     }
     EXPECT(keys_find_reserved_prefix(SPAN("confman/")) < 0 &&
            keys_find_reserved_prefix(SPAN("/registry/a")) < 0);
@@ -75,31 +75,31 @@ TEST(keys_rows_are_in_order_and_apart)
 TEST(keys_that_stand_for_rights)
 {
     struct keys_buffer from, to;
-    EXPECT(keys_map_permission_to_reserved_range(KEYS_PUT, SPAN("confman/config/prod/a"), SPAN_NONE,
-                                                 4, &from, &to));
+    EXPECT(keys_permission_to_key_range(KEYS_PUT, SPAN("confman/config/prod/a"), SPAN_NONE, 4,
+                                        &from, &to));
     EXPECT(span_is(from.key, "confman/put/prod/a") && !to.key.len);
-    EXPECT(keys_map_permission_to_reserved_range(KEYS_DELETE, SPAN("confman/flag/p/"),
-                                                 SPAN("confman/flag/p0"), 4, &from, &to));
+    EXPECT(keys_permission_to_key_range(KEYS_DELETE, SPAN("confman/flag/p/"),
+                                        SPAN("confman/flag/p0"), 4, &from, &to));
     EXPECT(span_is(from.key, "confman/delete/p/") && span_is(to.key, "confman/delete/p0"));
-    EXPECT(!keys_map_permission_to_reserved_range(KEYS_PUT, SPAN("confman/config/prod/a"),
-                                                  SPAN_NONE, 3, &from, &to));
-    EXPECT(!keys_map_permission_to_reserved_range(KEYS_PUT, SPAN("confman/config/a"),
-                                                  SPAN("confman/config0"), 4, &from, &to));
-    EXPECT(!keys_map_permission_to_reserved_range(KEYS_PUT, SPAN("confman/env/prod"), SPAN_NONE, 4,
-                                                  &from, &to));
-    EXPECT(!keys_map_permission_to_reserved_range(KEYS_PUT, SPAN("confman/config/"), SPAN_NONE, 4,
-                                                  &from, &to));
+    EXPECT(!keys_permission_to_key_range(KEYS_PUT, SPAN("confman/config/prod/a"), SPAN_NONE, 3,
+                                         &from, &to));
+    EXPECT(!keys_permission_to_key_range(KEYS_PUT, SPAN("confman/config/a"),
+                                         SPAN("confman/config0"), 4, &from, &to));
+    EXPECT(!keys_permission_to_key_range(KEYS_PUT, SPAN("confman/env/prod"), SPAN_NONE, 4, &from,
+                                         &to));
+    EXPECT(
+        !keys_permission_to_key_range(KEYS_PUT, SPAN("confman/config/"), SPAN_NONE, 4, &from, &to));
 }
 
 TEST(keys_that_tell_of_others)
 {
     struct keys_buffer of;
-    EXPECT(keys_get_key_described_by_change_log(SPAN("confman/log/config/prod/a"), &of));
+    EXPECT(keys_parse_change_log_key(SPAN("confman/log/config/prod/a"), &of));
     EXPECT(span_is(of.key, "confman/config/prod/a") &&
-           !keys_get_key_described_by_change_log(SPAN("confman/env/a"), &of));
-    EXPECT(keys_is_state_key_of_draft(SPAN("confman/draft/07"), SPAN("confman/draft/07/state")));
-    EXPECT(!keys_is_state_key_of_draft(SPAN("confman/draft/07"), SPAN("confman/draft/08/state")));
-    EXPECT(!keys_is_state_key_of_draft(SPAN("confman/config/a"), SPAN("confman/config/a/state")));
+           !keys_parse_change_log_key(SPAN("confman/env/a"), &of));
+    EXPECT(keys_is_draft_state_key(SPAN("confman/draft/07"), SPAN("confman/draft/07/state")));
+    EXPECT(!keys_is_draft_state_key(SPAN("confman/draft/07"), SPAN("confman/draft/08/state")));
+    EXPECT(!keys_is_draft_state_key(SPAN("confman/config/a"), SPAN("confman/config/a/state")));
 }
 
 /* Checks how each reserved prefix is replicated between regions. The expected values must never

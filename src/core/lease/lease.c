@@ -348,7 +348,7 @@ void lease_attach(struct lease_table *t, int64_t id, struct span key)
         memcpy(k->data, key.data, key.len);
     tree_insert(&l->keys, &key, &k->node);
     l->n_keys++;
-    l->n_protected += keys_get_raw_access_protection(key, SPAN_NONE) != KEYS_RAW_OPEN;
+    l->n_protected += keys_get_range_protection_level(key, SPAN_NONE) != KEYS_RAW_OPEN;
     l->who = NULL;
 }
 
@@ -360,7 +360,7 @@ void lease_detach(struct lease_table *t, int64_t id, struct span key)
         return;
     CHECK(l->n_keys > 0);
     l->n_keys--;
-    l->n_protected -= keys_get_raw_access_protection(key, SPAN_NONE) != KEYS_RAW_OPEN;
+    l->n_protected -= keys_get_range_protection_level(key, SPAN_NONE) != KEYS_RAW_OPEN;
     free_key(n, t->alloc);
 }
 

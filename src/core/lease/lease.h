@@ -101,7 +101,7 @@ bool lease_known(const struct lease_table *t, int64_t id);
 /* Both are quiet about leases that are not there. Key bytes are copied. */
 void lease_attach(struct lease_table *t, int64_t id, struct span key);
 void lease_detach(struct lease_table *t, int64_t id, struct span key);
-/* True if one of the server's own records (keys_get_raw_access_protection) is attached to the
+/* True if one of the server's own records (keys_get_range_protection_level) is attached to the
  * lease. */
 bool lease_has_protected_keys(const struct lease_table *t, int64_t id);
 

@@ -474,7 +474,7 @@ static enum err apply_tell(struct apply *a)
  * would now refer to those of the other regions. */
 static void revoke_vault_tokens(struct apply *a)
 {
-    static const enum keys_name rows[] = { KEYS_CUBBYHOLE, KEYS_TOKEN };
+    static const enum keys_prefix_id rows[] = { KEYS_CUBBYHOLE, KEYS_TOKEN };
     for (size_t i = 0; i < sizeof(rows) / sizeof(*rows); i++) {
         struct kv_delete all = { .key = keys_prefix(rows[i]),
                                  .range_end = keys_prefix_end(rows[i]) };

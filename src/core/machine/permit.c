@@ -10,11 +10,11 @@ enum verb { VERB_READ, VERB_PUT, VERB_DELETE };
 
 /* Whether the verb is permitted by itself (core/keys). A member that does not know this rule would
  * refuse what is permitted by it: nobody has such a right before all know it. */
-static bool lent(const struct machine *m, const struct request *r, enum keys_name right,
+static bool lent(const struct machine *m, const struct request *r, enum keys_prefix_id right,
                  struct span key, struct span range_end)
 {
     struct keys_buffer from, to;
-    return keys_map_permission_to_reserved_range(right, key, range_end, m->level, &from, &to) &&
+    return keys_permission_to_key_range(right, key, range_end, m->level, &from, &to) &&
            auth_may(m->auth, r->author, r->auth_revision, AUTH_WRITE, from.key, to.key) == ERR_OK;
 }
 
@@ -31,7 +31,7 @@ bool machine_publishes(const struct request *r)
             continue;
         for (size_t j = 0; j < t->n_success; j++)
             if (t->success[j].type == KV_OP_PUT &&
-                keys_is_state_key_of_draft(c->key, t->success[j].put.key))
+                keys_is_draft_state_key(c->key, t->success[j].put.key))
                 return true;
     }
     return false;
@@ -96,7 +96,7 @@ static bool may_use_drafts(const struct machine *m, const struct request *r, str
         (row != KEYS_DRAFT && row != KEYS_DRAFT_DUE))
         return false;
     if (range_end.len && !span_starts(range_end, keys_rows[row].prefix) &&
-        !span_equal(range_end, keys_prefix_end((enum keys_name)row)))
+        !span_equal(range_end, keys_prefix_end((enum keys_prefix_id)row)))
         return false;
     return auth_may_write_below(m->auth, r->author, keys_prefix(KEYS_PUT)) ||
            auth_may_write_below(m->auth, r->author, keys_prefix(KEYS_DELETE));
@@ -124,8 +124,7 @@ static enum err may(const struct machine *m, const struct request *r, enum verb 
 {
     struct keys_buffer of;
     enum err e = may_key(m, r, verb, key, range_end);
-    if (e != ERR_PERMISSION_DENIED || range_end.len ||
-        !keys_get_key_described_by_change_log(key, &of))
+    if (e != ERR_PERMISSION_DENIED || range_end.len || !keys_parse_change_log_key(key, &of))
         return e;
     e = may_key(m, r, verb, of.key, SPAN_NONE);
     if (e != ERR_PERMISSION_DENIED || verb == VERB_READ)
@@ -211,7 +210,7 @@ static bool is_reserved(const struct machine *m, struct span key, struct span ra
     bool on = range_end.len == 1 && !range_end.data[0]; /* from key on */
     if (!range_end.len)
         return keys_has_access_rule(key, KEYS_WHO_IDENTITY, m->level);
-    for (enum keys_name i = 0; i < KEYS_COUNT; i++) {
+    for (enum keys_prefix_id i = 0; i < KEYS_COUNT; i++) {
         if (keys_rows[i].who != KEYS_WHO_IDENTITY || m->level < keys_rows[i].since)
             continue;
         struct span from = keys_prefix(i), to = keys_prefix_end(i);
@@ -294,8 +293,8 @@ static bool open_to_all(const struct machine *m, const struct request *r,
     int name = keys_has_access_rule(c->key, KEYS_WHO_RULES, m->level)
                    ? keys_find_reserved_prefix(c->key)
                    : -1;
-    return name >= 0 && span_equal(c->key, keys_prefix((enum keys_name)name)) &&
-           span_equal(c->range_end, keys_prefix_end((enum keys_name)name));
+    return name >= 0 && span_equal(c->key, keys_prefix((enum keys_prefix_id)name)) &&
+           span_equal(c->range_end, keys_prefix_end((enum keys_prefix_id)name));
 }
 
 /* Both branches: which one is taken would already tell of keys. The depth is bounded where the

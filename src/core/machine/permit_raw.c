@@ -60,12 +60,12 @@ static bool relies_on_obsolete_grant(const struct needs *needs, enum auth_right 
 static void add_read(struct needs *needs, struct span key, struct span range_end)
 {
     needs->read |= relies_on_obsolete_grant(needs, AUTH_READ, key, range_end);
-    needs->read |= keys_get_raw_access_protection(key, range_end) == KEYS_RAW_HIDDEN;
+    needs->read |= keys_get_range_protection_level(key, range_end) == KEYS_RAW_HIDDEN;
 }
 
 static void add_write(struct needs *needs, struct span key, struct span range_end, bool prev_kv)
 {
-    enum keys_raw protection = keys_get_raw_access_protection(key, range_end);
+    enum keys_protection protection = keys_get_range_protection_level(key, range_end);
     needs->write |=
         protection != KEYS_RAW_OPEN || relies_on_obsolete_grant(needs, AUTH_WRITE, key, range_end);
     if (prev_kv)

@@ -352,7 +352,7 @@ enum err machine_load_end(struct machine *m)
         return ERR_CORRUPT;
     machine_level_begins(m);
     if (m->region)
-        machine_enable_region_rules(m);
+        machine_enable_replication_features(m);
     return kv_loaded_leases(m->kv) || limit_prefixes(m->limit) ? attach(m, NULL) : ERR_OK;
 }
 

@@ -70,7 +70,7 @@ enum err machine_check_region_access(const struct machine *m, const struct reque
     return out->err;
 }
 
-void machine_enable_region_rules(struct machine *m)
+void machine_enable_replication_features(struct machine *m)
 {
     region_enable_cascading_revocation(m->region, m->level >= MACHINE_LEVEL_CASCADE);
     region_enable_vault_conflict_handling(m->region, m->level >= MACHINE_LEVEL_VAULT_MERGE);
@@ -88,8 +88,8 @@ enum err shared_keys_validate_request(struct machine *m, struct request *r, enum
                                       struct arena *arena, uint32_t *group)
 {
     struct region_verdict v;
-    region_free_last_command_output(m->region);
-    machine_enable_region_rules(m);
+    region_free_last_command_result(m->region);
+    machine_enable_replication_features(m);
     if (err)
         return err;
     if (r->id && region_find_revision_by_request_id(m->region, r->id))

@@ -48,8 +48,8 @@ static void read_rule(struct mesh_reader *r, const struct jdoc *v, struct span n
         MESH_ERROR(r, v, "the service's protocol is tcp, which has no methods or paths");
 }
 
-bool mesh_parse_caller_rules(struct mesh_reader *r, struct span text, struct span ns, bool tcp,
-                             struct mesh_caller_rules *out)
+bool mesh_parse_allowed_callers(struct mesh_reader *r, struct span text, struct span ns, bool tcp,
+                                struct mesh_caller_rules *out)
 {
     static const char *const names[MESH_LISTS + 1] = { "allow", "try" };
     const struct jdoc *root = mesh_parse_json(r, text);
@@ -66,11 +66,13 @@ bool mesh_parse_caller_rules(struct mesh_reader *r, struct span text, struct spa
     return !r->first.len;
 }
 
-struct span mesh_build_caller_rules_key(struct mesh_name of, int level, struct arena *arena)
+struct span mesh_build_allowed_callers_key(struct mesh_name service, int wildcard_level,
+                                           struct arena *arena)
 {
-    if (level == 1)
-        of.service = SPAN("*");
-    return level == 2 ? SPAN(MESH_CALLERS "*") : mesh_format_name(MESH_CALLERS, of, arena);
+    if (wildcard_level == 1)
+        service.service = SPAN("*");
+    return wildcard_level == 2 ? SPAN(MESH_CALLERS "*")
+                               : mesh_format_name(MESH_CALLERS, service, arena);
 }
 
 static bool any_matches(const struct span *patterns, size_t n, struct span text)

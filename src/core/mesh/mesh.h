@@ -40,7 +40,7 @@ struct mesh_name {
 
 /* True if text has 1 to MESH_NAME_MAX of the characters a-z 0-9 . _ -. */
 bool mesh_is_valid_name(struct span text);
-bool mesh_is_host_name(struct span word); /* True if the name has no empty label between dots. */
+bool mesh_is_host_name(struct span text); /* True if the name has no empty label between dots. */
 /* Parses "SERVICE" or "NS/SERVICE", ignoring case. ns is the namespace to assume; empty means
  * "default". */
 bool mesh_parse_service_name(struct span text, struct span ns, struct arena *arena,
@@ -108,9 +108,9 @@ struct mesh_traffic {
 
 /* Parses a traffic config; "{}" gives the defaults. Returns false on a validation error, and then
  * *out must not be used. */
-bool mesh_parse_traffic_config(struct mesh_reader *r, struct span text, struct mesh_name of,
+bool mesh_parse_traffic_config(struct mesh_reader *r, struct span text, struct mesh_name service,
                                struct mesh_traffic *out);
-void mesh_default_traffic_config(struct mesh_name of, struct arena *arena,
+void mesh_default_traffic_config(struct mesh_name service, struct arena *arena,
                                  struct mesh_traffic *out);
 /* Returns the subset's index, or -1. */
 int mesh_subset_index(const struct mesh_traffic *t, struct span name);
@@ -134,19 +134,20 @@ struct mesh_caller_rules {
 
 /* Parses the config that lists a service's allowed callers. ns is the namespace of the called
  * service. If is_tcp is set, rules with methods or paths are errors. */
-bool mesh_parse_caller_rules(struct mesh_reader *r, struct span text, struct span ns, bool is_tcp,
-                             struct mesh_caller_rules *out);
+bool mesh_parse_allowed_callers(struct mesh_reader *r, struct span text, struct span ns,
+                                bool is_tcp, struct mesh_caller_rules *out);
 /* A service's caller rules can come from three configs: level 0 is for NS/SERVICE itself, level 1
  * for any service in NS, and level 2 for any service at all. */
 enum { MESH_LEVELS = 3 };
-struct span mesh_build_caller_rules_key(struct mesh_name of, int level, struct arena *arena);
+struct span mesh_build_allowed_callers_key(struct mesh_name service, int wildcard_level,
+                                           struct arena *arena);
 /* True if the rules allow the call. Sets *rule to the index of the matching rule, or -1. A path
  * that is not normalized ("/a/../b", "//", "%2f") matches no rule that lists paths. */
 bool mesh_rules_allow_request(const struct mesh_rules *rules, struct mesh_name from,
                               struct span method, struct span path, int *rule);
 /* A pattern is an exact text, or a prefix followed by "*". Returns true for a prefix, and sets
- * *text to the pattern without the star. */
-bool mesh_pattern_is_prefix(struct span pattern, struct span *text);
+ * *without_star to the pattern without the star. */
+bool mesh_pattern_is_prefix(struct span pattern, struct span *without_star);
 bool mesh_pattern_matches(struct span pattern, struct span text);
 
 /* ---- identifying a config by its key ---- */

@@ -5,7 +5,7 @@
 #include "core/mesh/mesh.h"
 #include "wire/jdoc/jdoc.h"
 
-void mesh_report_error(struct mesh_reader *r, const struct jdoc *at, struct span message,
+void mesh_report_error(struct mesh_reader *r, const struct jdoc *location, struct span message,
                        bool is_missing_target);
 #define MESH_ERROR(r, at, ...)                                                                     \
     mesh_report_error(r, at, arena_format_span((r)->arena, __VA_ARGS__), false)

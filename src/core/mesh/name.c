@@ -23,10 +23,10 @@ bool mesh_is_valid_name(struct span text)
     return text.len && text.len <= MESH_NAME_MAX && !span_is(text, ".") && !span_is(text, "..");
 }
 
-bool mesh_is_host_name(struct span word)
+bool mesh_is_host_name(struct span text)
 {
-    return word.data[0] != '.' && word.data[word.len - 1] != '.' &&
-           !memmem(word.data, word.len, "..", 2);
+    return text.data[0] != '.' && text.data[text.len - 1] != '.' &&
+           !memmem(text.data, text.len, "..", 2);
 }
 
 bool mesh_parse_service_name(struct span text, struct span ns, struct arena *arena,
@@ -70,10 +70,10 @@ bool mesh_parse_spiffe_id(struct span uri, struct span *domain, struct mesh_name
            mesh_is_valid_name(uri);
 }
 
-bool mesh_pattern_is_prefix(struct span pattern, struct span *text)
+bool mesh_pattern_is_prefix(struct span pattern, struct span *without_star)
 {
     bool prefix = pattern.len && pattern.data[pattern.len - 1] == '*';
-    *text = span_of(pattern.data, pattern.len - prefix);
+    *without_star = span_of(pattern.data, pattern.len - prefix);
     return prefix;
 }
 

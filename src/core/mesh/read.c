@@ -2,13 +2,13 @@
 #include "core/mesh/mesh_int.h"
 #include "base/format.h"
 
-void mesh_report_error(struct mesh_reader *r, const struct jdoc *at, struct span message,
+void mesh_report_error(struct mesh_reader *r, const struct jdoc *location, struct span message,
                        bool nowhere)
 {
     struct buf b;
     buf_open(&b, r->arena->alloc);
-    if (at)
-        jdoc_pointer(at, &b);
+    if (location)
+        jdoc_pointer(location, &b);
     if (!r->first.len)
         r->first = arena_format_span(r->arena, "%.*s%s%.*s", SPAN_ARG(b), b.len ? ": " : "",
                                      SPAN_ARG(message));
@@ -120,7 +120,7 @@ bool mesh_validate_config(struct mesh_reader *r, struct span key, struct span te
     if (kind == MESH_IS_TRAFFIC)
         return mesh_parse_traffic_config(r, text, of, &traffic);
     if (kind == MESH_IS_CALLERS)
-        return mesh_parse_caller_rules(r, text, SPAN_NONE, tcp, &callers);
+        return mesh_parse_allowed_callers(r, text, SPAN_NONE, tcp, &callers);
     if (kind == MESH_IS_MISNAMED)
         MESH_ERROR(r, NULL,
                    "the key must end with NAMESPACE/SERVICE in lower case, such as "

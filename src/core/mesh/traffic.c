@@ -155,7 +155,7 @@ static void read_resilience(struct mesh_reader *r, const struct jdoc *root, stru
     t->eject_percent = mesh_read_number(r, jdoc_get(v, "max_percent"), 0, 99, 50);
 }
 
-bool mesh_parse_traffic_config(struct mesh_reader *r, struct span text, struct mesh_name of,
+bool mesh_parse_traffic_config(struct mesh_reader *r, struct span text, struct mesh_name service,
                                struct mesh_traffic *out)
 {
     const struct jdoc *v = mesh_parse_json(r, text), *hash = jdoc_get(v, "hash_header");
@@ -181,14 +181,15 @@ bool mesh_parse_traffic_config(struct mesh_reader *r, struct span text, struct m
     if (out->protocol == MESH_TCP && out->pick == MESH_PICK_HASH)
         MESH_ERROR(r, jdoc_get(v, "pick"), "protocol tcp has no header to hash");
     read_subsets(r, jdoc_get(v, "subsets"), out);
-    read_routes(r, jdoc_get(v, "routes"), of, out);
+    read_routes(r, jdoc_get(v, "routes"), service, out);
     read_resilience(r, v, out);
     return !r->first.len;
 }
 
-void mesh_default_traffic_config(struct mesh_name of, struct arena *arena, struct mesh_traffic *out)
+void mesh_default_traffic_config(struct mesh_name service, struct arena *arena,
+                                 struct mesh_traffic *out)
 {
     struct mesh_reader r = { .arena = arena };
-    bool good = mesh_parse_traffic_config(&r, SPAN("{}"), of, out);
+    bool good = mesh_parse_traffic_config(&r, SPAN("{}"), service, out);
     CHECK(good);
 }

@@ -74,21 +74,21 @@ const struct mount *mount_find_by_path(const struct mount_table *t, struct span 
     return find_at(t, path);
 }
 
-const struct mount *mount_find_next_with_storage_name(const struct mount_table *t,
-                                                      const char *store, const struct mount *after)
+const struct mount *mount_next_by_storage_name(const struct mount_table *t,
+                                               const char *storage_name, const struct mount *after)
 {
     const struct mount *m =
-        after ? after->next_by_store : t->by_store[bucket_of(t, span_text(store))];
-    while (m && strcmp(m->store, store) != 0)
+        after ? after->next_by_store : t->by_store[bucket_of(t, span_text(storage_name))];
+    while (m && strcmp(m->store, storage_name) != 0)
         m = m->next_by_store;
-    return store[0] ? m : NULL;
+    return storage_name[0] ? m : NULL;
 }
 
 const struct mount *mount_find_storage_conflict(const struct mount_table *t, const char *type,
-                                                const char *store)
+                                                const char *storage_name)
 {
     const struct mount *m = NULL;
-    while ((m = mount_find_next_with_storage_name(t, store, m)))
+    while ((m = mount_next_by_storage_name(t, storage_name, m)))
         if (m->state != MOUNT_DUPLICATE && strcmp(m->type, type) != 0)
             break;
     return m;
@@ -96,12 +96,11 @@ const struct mount *mount_find_storage_conflict(const struct mount_table *t, con
 
 /* Two auth methods with the same storage name use the same keys for their roles. The exception is
  * the built-in AppRole mount, which has a key prefix of its own. */
-bool mount_shares_role_keys_with_other_auth_type(const struct mount *m, const char *type,
-                                                 const char *store)
+bool mount_auth_storage_collides(const struct mount *m, const char *type, const char *storage_name)
 {
-    return m->state != MOUNT_DUPLICATE && mount_is_auth_path(m->path) && !strcmp(m->store, store) &&
-           strcmp(m->type, type) != 0 &&
-           (strcmp(store, "auth:approle") != 0 ||
+    return m->state != MOUNT_DUPLICATE && mount_is_auth_path(m->path) &&
+           !strcmp(m->store, storage_name) && strcmp(m->type, type) != 0 &&
+           (strcmp(storage_name, "auth:approle") != 0 ||
             (strcmp(m->type, "approle") != 0 && strcmp(type, "approle") != 0));
 }
 
@@ -125,13 +124,14 @@ const struct mount *mount_find_overlapping(const struct mount_table *t, const ch
 }
 
 bool mount_table_overrides_built_in_mount(const struct mount_table *t, const struct kv *kv,
-                                          const char *path, const char *store, struct arena *arena)
+                                          const char *path, const char *storage_name,
+                                          struct arena *arena)
 {
-    for (const struct mount *m = NULL; (m = mount_find_next_with_storage_name(t, store, m));)
+    for (const struct mount *m = NULL; (m = mount_next_by_storage_name(t, storage_name, m));)
         if (m->recorded)
             return true;
     return mount_find_by_path(t, span_text(path)) ||
-           kv_get(kv, ARENA_JOIN(arena, SPAN(MOUNT_STORES), span_text(store)), 0);
+           kv_get(kv, ARENA_JOIN(arena, SPAN(MOUNT_STORES), span_text(storage_name)), 0);
 }
 
 static bool is_in_the_way(const struct mount *m, const struct mount *r)
@@ -145,7 +145,7 @@ static bool is_in_the_way(const struct mount *m, const struct mount *r)
     /* An active built-in mount also conflicts with `r` if they have the same storage name, because
      * storing `r` would hide the built-in mount. */
     return (same_store && has_path && !m->recorded) ||
-           mount_shares_role_keys_with_other_auth_type(m, r->type, r->store);
+           mount_auth_storage_collides(m, r->type, r->store);
 }
 
 const struct mount *mount_find_conflicting(const struct mount_table *t, const struct mount *r)
@@ -202,7 +202,7 @@ static bool wins(const struct mount *a, const struct mount *b)
 
 static void mark_duplicate(const struct mount_table *t, struct mount *m)
 {
-    for (const struct mount *x = NULL; (x = mount_find_next_with_storage_name(t, m->store, x));)
+    for (const struct mount *x = NULL; (x = mount_next_by_storage_name(t, m->store, x));)
         if (strcmp(x->type, m->type) == 0 && wins(x, m))
             m->state = MOUNT_DUPLICATE;
 }
@@ -217,8 +217,8 @@ static void mark_displaced(const struct mount_table *t, struct mount *m)
         if (above)
             (wins(above, m) ? m : above)->state = MOUNT_DISPLACED;
     }
-    for (const struct mount *x = NULL; (x = mount_find_next_with_storage_name(t, m->store, x));)
-        if (mount_shares_role_keys_with_other_auth_type(x, m->type, m->store) && wins(x, m))
+    for (const struct mount *x = NULL; (x = mount_next_by_storage_name(t, m->store, x));)
+        if (mount_auth_storage_collides(x, m->type, m->store) && wins(x, m))
             m->state = MOUNT_DISPLACED;
 }
 
@@ -256,8 +256,7 @@ struct mount_table mount_table_read_stored_mounts(const struct kv *kv, struct ar
 static void add_unrecorded(struct reader *r, const char *type, const char *store, const char *path,
                            const char *uuid)
 {
-    for (const struct mount *x = NULL;
-         (x = mount_find_next_with_storage_name(&r->table, store, x));)
+    for (const struct mount *x = NULL; (x = mount_next_by_storage_name(&r->table, store, x));)
         if (strcmp(x->type, type) == 0)
             return;
     struct mount *m = ARENA_NEW(r->arena, struct mount);
@@ -297,7 +296,7 @@ static bool find_first(void *context, struct span key, const struct kv_version *
  * "auth:" unless the mount path is long, so the mount table is searched as well. */
 static bool is_auth_store(const struct mount_table *t, const char *store)
 {
-    const struct mount *m = mount_find_next_with_storage_name(t, store, NULL);
+    const struct mount *m = mount_next_by_storage_name(t, store, NULL);
     return strncmp(store, "auth:", 5) == 0 || (m && mount_is_auth_path(m->path));
 }
 

@@ -54,19 +54,19 @@ struct mount_table mount_table_read(const struct kv *kv, struct arena *arena);
 const struct mount *mount_find_by_path(const struct mount_table *t, struct span path);
 /* Iterates over the mounts with this storage name, including duplicate records. Start with `after`
  * set to NULL. */
-const struct mount *mount_find_next_with_storage_name(const struct mount_table *t,
-                                                      const char *store, const struct mount *after);
+const struct mount *mount_next_by_storage_name(const struct mount_table *t,
+                                               const char *storage_name, const struct mount *after);
 /* Returns a mount of another type that has the same storage name, or NULL. */
 const struct mount *mount_find_storage_conflict(const struct mount_table *t, const char *type,
-                                                const char *store);
+                                                const char *storage_name);
 /* True if m and an auth method of another type keep their roles or users under the same keys. */
-bool mount_shares_role_keys_with_other_auth_type(const struct mount *m, const char *type,
-                                                 const char *store);
+bool mount_auth_storage_collides(const struct mount *m, const char *type, const char *storage_name);
 /* Returns a mount whose record is at, above or below the path, or NULL. */
 const struct mount *mount_find_overlapping(const struct mount_table *t, const char *path);
 /* True if a stored mount uses the path or the storage name of this built-in mount. */
 bool mount_table_overrides_built_in_mount(const struct mount_table *t, const struct kv *kv,
-                                          const char *path, const char *store, struct arena *arena);
+                                          const char *path, const char *storage_name,
+                                          struct arena *arena);
 
 bool mount_is_auth_path(const char *path);
 /* Returns the path of an active mount. For a mount that a conflict has made inactive, returns the

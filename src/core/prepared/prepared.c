@@ -250,12 +250,12 @@ static const struct catalog_region *candidate(const struct prepared_query *q,
 }
 
 struct prepared_result prepared_query_choose_region(const struct prepared_query *q,
-                                                    const struct catalog *here,
+                                                    const struct catalog *local,
                                                     const struct catalog_regions *regions,
                                                     struct arena *scratch)
 {
     struct prepared_result out = { .region = NULL };
-    try_catalog(q, here, scratch, &out);
+    try_catalog(q, local, scratch, &out);
     if (!regions || !regions->n)
         return out;
     size_t nearest = (uint64_t)q->nearest < regions->n ? (size_t)q->nearest : regions->n;

@@ -75,6 +75,6 @@ struct prepared_result {
  * those that the query names. Regions that do not respond or should receive no traffic are tried
  * last. `regions` may be NULL. */
 struct prepared_result prepared_query_choose_region(const struct prepared_query *q,
-                                                    const struct catalog *here,
+                                                    const struct catalog *local,
                                                     const struct catalog_regions *regions,
                                                     struct arena *scratch);

@@ -47,46 +47,46 @@ void region_encode_heartbeat(const struct region_state *s, struct span to, struc
 
 /* ---- peers ---- */
 
-struct peer *sync_peer_find(const struct region_sync *y, struct span name)
+struct peer *sync_peer_find(const struct region_sync *sync, struct span name)
 {
-    for (size_t i = 0; i < y->peers.n; i++)
-        if (span_equal(name_of(&y->peers.items[i]->name), name))
-            return y->peers.items[i];
+    for (size_t i = 0; i < sync->peers.n; i++)
+        if (span_equal(name_of(&sync->peers.items[i]->name), name))
+            return sync->peers.items[i];
     return NULL;
 }
 
 /* Adds a peer for each new region. Peers are kept after they leave the table, because status
  * requests still report how many of their records were lost. */
-void sync_add_peers_from_table(struct region_sync *y)
+void sync_add_peers_from_table(struct region_sync *sync)
 {
-    const struct region_state *s = *y->state;
+    const struct region_state *s = *sync->state;
     for (size_t i = 0; s && i < state_table(s)->n_regions; i++) {
         struct span name = state_table(s)->regions[i].name;
-        if (sync_peer_find(y, name) || span_equal(name, regions_local_name(s->table)))
+        if (sync_peer_find(sync, name) || span_equal(name, regions_local_name(s->table)))
             continue;
-        struct peer *p = mem_zero(y->alloc, sizeof(*p));
+        struct peer *p = mem_zero(sync->alloc, sizeof(*p));
         region_name_set(&p->name, name);
-        arena_open_small(&p->arena, y->alloc);
-        p->heard_ms = y->now_ms;
+        arena_open_small(&p->arena, sync->alloc);
+        p->heard_ms = sync->now_ms;
         for (size_t group = 0; group <= REGION_GROUPS_MAX; group++)
-            buf_open(&p->groups[group].waiting, y->alloc);
-        VEC_PUSH(&y->peers, y->alloc, p);
+            buf_open(&p->groups[group].waiting, sync->alloc);
+        VEC_PUSH(&sync->peers, sync->alloc, p);
     }
 }
 
-void sync_peers_close(struct region_sync *y)
+void sync_peers_close(struct region_sync *sync)
 {
-    for (size_t i = 0; i < y->peers.n; i++) {
-        struct peer *p = y->peers.items[i];
+    for (size_t i = 0; i < sync->peers.n; i++) {
+        struct peer *p = sync->peers.items[i];
         for (struct peer_group *g = p->groups; g <= p->groups + REGION_GROUPS_MAX; g++) {
             buf_close(&g->waiting);
-            region_vector_close(&g->counted, y->alloc);
-            region_vector_close(&g->wrote, y->alloc);
+            region_vector_close(&g->counted, sync->alloc);
+            region_vector_close(&g->wrote, sync->alloc);
         }
         arena_close(&p->arena);
-        mem_free(y->alloc, p, sizeof(*p));
+        mem_free(sync->alloc, p, sizeof(*p));
     }
-    VEC_CLOSE(&y->peers, y->alloc);
+    VEC_CLOSE(&sync->peers, sync->alloc);
 }
 
 static bool shares_group(const struct region_sync *y, const struct peer *p, uint32_t group)
@@ -97,11 +97,11 @@ static bool shares_group(const struct region_sync *y, const struct peer *p, uint
            region_is_in_replication_group(state_table(s), name_of(&p->name), group);
 }
 
-bool sync_peer_has_same_region_table(const struct region_sync *y, const struct peer *p,
+bool sync_peer_has_same_region_table(const struct region_sync *sync, const struct peer *p,
                                      uint32_t group)
 {
-    return shares_group(y, p, group) && y->now_ms - p->heard_ms <= SYNC_SILENT_MS &&
-           p->groups[group].heads.epoch == state_table(*y->state)->epoch;
+    return shares_group(sync, p, group) && sync->now_ms - p->heard_ms <= SYNC_SILENT_MS &&
+           p->groups[group].heads.epoch == state_table(*sync->state)->epoch;
 }
 
 static int64_t covered_ms(const struct region_sync *y, const struct peer *p, uint32_t group)
@@ -112,41 +112,42 @@ static int64_t covered_ms(const struct region_sync *y, const struct peer *p, uin
     return covered && p->state_ms > g->covered_ms ? p->state_ms : g->covered_ms;
 }
 
-bool sync_caught_up_with_peer(const struct region_sync *y, const struct peer *p, uint32_t group,
+bool sync_caught_up_with_peer(const struct region_sync *sync, const struct peer *p, uint32_t group,
                               int64_t since_ms)
 {
     const struct peer_group *g = &p->groups[group];
-    int64_t at_ms = covered_ms(y, p, group);
-    return p->timed && sync_peer_has_same_region_table(y, p, group) && !g->forked &&
+    int64_t at_ms = covered_ms(sync, p, group);
+    return p->timed && sync_peer_has_same_region_table(sync, p, group) && !g->forked &&
            !g->comparing && at_ms && at_ms >= since_ms;
 }
 
 /* ---- chain hashes ---- */
 
-bool sync_lookup_history_hash(const struct region_sync *y, uint32_t group, uint64_t origin,
-                              uint64_t number, uint64_t *out)
+bool sync_lookup_chain_hash(const struct region_sync *sync, uint32_t group, uint64_t writer_id,
+                            uint64_t record_number, uint64_t *out)
 {
-    const struct row *row = region_find_writer_state(*y->state, group, origin);
-    uint64_t applied = region_vector_get(region_applied_version_vector(*y->state, group), origin);
+    const struct writer_state *row = region_find_writer_state(*sync->state, group, writer_id);
+    uint64_t applied =
+        region_vector_get(region_applied_version_vector(*sync->state, group), writer_id);
     *out = 0;
-    if (!row || !number)
+    if (!row || !record_number)
         return false;
-    if (number == applied)
+    if (record_number == applied)
         *out = row->chain;
-    else if (number > applied)
-        *out = number == row->ahead.number ? row->ahead.chain : 0;
-    else if (region_find_local_record_hash(row, number))
-        *out = region_find_local_record_hash(row, number);
-    else if (!y->io.chain(y->io.context, group, origin, number, out))
+    else if (record_number > applied)
+        *out = record_number == row->ahead.number ? row->ahead.chain : 0;
+    else if (region_find_chain_hash(row, record_number))
+        *out = region_find_chain_hash(row, record_number);
+    else if (!sync->io.chain(sync->io.context, group, writer_id, record_number, out))
         *out = 0;
     return *out != 0;
 }
 
-bool sync_history_hash_differs_from_local(const struct region_sync *y, uint32_t group,
-                                          uint64_t origin, struct history_position tail)
+bool sync_chain_hash_mismatch(const struct region_sync *sync, uint32_t group, uint64_t writer_id,
+                              struct history_position tail)
 {
     uint64_t chain;
-    return tail.chain && sync_lookup_history_hash(y, group, origin, tail.number, &chain) &&
+    return tail.chain && sync_lookup_chain_hash(sync, group, writer_id, tail.number, &chain) &&
            chain != tail.chain;
 }
 
@@ -159,7 +160,7 @@ static bool record_is_unverified(const struct region_sync *y, uint32_t group, ui
     const struct region_state *s = *y->state;
     uint64_t chain;
     return number > region_vector_get(&s->groups[group].stable, origin) &&
-           !sync_lookup_history_hash(y, group, origin, number, &chain);
+           !sync_lookup_chain_hash(y, group, origin, number, &chain);
 }
 
 /* True if the peer's records from the writer `origin` may differ from ours. `tail` is the last such
@@ -170,19 +171,20 @@ static bool may_have_forked(const struct region_sync *y, uint32_t group, uint64_
                             struct history_position tail)
 {
     const struct region_state *s = *y->state;
-    return sync_history_hash_differs_from_local(y, group, origin, tail) ||
+    return sync_chain_hash_mismatch(y, group, origin, tail) ||
            (s->rewind_rules && origin == s->table->origin && !s->table->renewing &&
             tail.number < region_vector_get(&s->groups[group].applied, origin) &&
             record_is_unverified(y, group, origin, tail.number));
 }
 
-uint64_t sync_find_diverged_writer(const struct region_sync *y, uint32_t group,
+uint64_t sync_find_diverged_writer(const struct region_sync *sync, uint32_t group,
                                    const struct replication_positions *heads)
 {
-    uint64_t origin = 0, own = (*y->state)->table->origin;
+    uint64_t origin = 0, own = (*sync->state)->table->origin;
     for (const struct head *h = heads->items; h < heads->items + heads->n && origin != own; h++)
-        if (may_have_forked(y, group, h->origin, h->applied) ||
-            (h->ahead.number > h->applied.number && may_have_forked(y, group, h->origin, h->ahead)))
+        if (may_have_forked(sync, group, h->origin, h->applied) ||
+            (h->ahead.number > h->applied.number &&
+             may_have_forked(sync, group, h->origin, h->ahead)))
             origin = h->origin;
     return origin;
 }
@@ -233,16 +235,16 @@ static void receive_group_heads(struct region_sync *y, struct peer *p, struct de
     }
 }
 
-enum err region_sync_on_heartbeat(struct region_sync *y, struct span from, struct span beat,
+enum err region_sync_on_heartbeat(struct region_sync *sync, struct span from, struct span beat,
                                   int64_t now_ms)
 {
-    y->now_ms = now_ms;
-    sync_add_peers_from_table(y);
-    struct peer *p = sync_peer_find(y, from);
+    sync->now_ms = now_ms;
+    sync_add_peers_from_table(sync);
+    struct peer *p = sync_peer_find(sync, from);
     if (!p)
         return ERR_OK;
     for (uint32_t group = 0; group <= REGION_GROUPS_MAX; group++) {
-        p->groups[group].covered_ms = covered_ms(y, p, group);
+        p->groups[group].covered_ms = covered_ms(sync, p, group);
         p->groups[group].told = p->groups[group].forked = p->groups[group].forked_own = false;
     }
     p->timed = false;
@@ -255,26 +257,26 @@ enum err region_sync_on_heartbeat(struct region_sync *y, struct span from, struc
     p->auth = decoder_read_byte(&in, 1);
     p->drained = decoder_read_byte(&in, 1);
     while (in.rest.len && !in.bad)
-        receive_group_heads(y, p, &in);
+        receive_group_heads(sync, p, &in);
     p->heard_ms = now_ms;
     return in.bad ? ERR_CORRUPT : ERR_OK;
 }
 
-enum err region_sync_on_relayed_heartbeat(struct region_sync *y, struct span from, struct span beat,
-                                          int64_t now_ms)
+enum err region_sync_on_relayed_heartbeat(struct region_sync *sync, struct span from,
+                                          struct span beat, int64_t now_ms)
 {
-    struct peer *p = sync_peer_find(y, from);
+    struct peer *p = sync_peer_find(sync, from);
     if (!p)
         return ERR_OK;
     int64_t heard_ms = p->heard_ms;
-    enum err err = region_sync_on_heartbeat(y, from, beat, now_ms);
+    enum err err = region_sync_on_heartbeat(sync, from, beat, now_ms);
     p->heard_ms = heard_ms;
     return err;
 }
 
-void region_sync_set_heartbeat_time(struct region_sync *y, struct span from, int64_t state_ms)
+void region_sync_set_heartbeat_time(struct region_sync *sync, struct span from, int64_t state_ms)
 {
-    struct peer *p = sync_peer_find(y, from);
+    struct peer *p = sync_peer_find(sync, from);
     if (!p)
         return;
     p->timed = true;
@@ -283,45 +285,46 @@ void region_sync_set_heartbeat_time(struct region_sync *y, struct span from, int
 
 /* ---- streams ---- */
 
-bool region_sync_may_send(const struct region_sync *y, struct span region, uint32_t group)
+bool region_sync_may_send(const struct region_sync *sync, struct span region, uint32_t group)
 {
-    const struct peer *p = sync_peer_find(y, region);
-    return shares_group(y, p, group) && !p->groups[group].forked;
+    const struct peer *p = sync_peer_find(sync, region);
+    return shares_group(sync, p, group) && !p->groups[group].forked;
 }
 
 /* Refuses the peer's records if its heartbeat suggests that our disk was rolled back. One sign is
  * that we lack a record which all regions, including ours, once confirmed. Continuing would be
  * unsafe, because we may have missed deletions whose tombstones are gone. */
-bool region_sync_may_receive(const struct region_sync *y, struct span region, uint32_t group)
+bool region_sync_may_receive(const struct region_sync *sync, struct span region, uint32_t group)
 {
-    const struct region_state *s = *y->state;
-    if (!region_sync_may_send(y, region, group) || !region_can_apply_records(s, group))
+    const struct region_state *s = *sync->state;
+    if (!region_sync_may_send(sync, region, group) || !region_can_apply_records(s, group))
         return false;
-    const struct replication_positions *h = &sync_peer_find(y, region)->groups[group].heads;
+    const struct replication_positions *h = &sync_peer_find(sync, region)->groups[group].heads;
     uint64_t own = s->table->origin;
     return region_has_applied_version_vector(s, group, &h->stable) &&
            region_vector_get(&h->applied, own) <= region_vector_get(&s->groups[group].applied, own);
 }
 
-void region_sync_on_records_unavailable(struct region_sync *y, struct span region, uint32_t group)
+void region_sync_on_records_unavailable(struct region_sync *sync, struct span region,
+                                        uint32_t group)
 {
-    struct peer *p = sync_peer_find(y, region);
-    if (shares_group(y, p, group))
+    struct peer *p = sync_peer_find(sync, region);
+    if (shares_group(sync, p, group))
         p->groups[group].gone = true;
 }
 
-void region_sync_set_rtt(struct region_sync *y, struct span region, int64_t rtt_ms)
+void region_sync_set_rtt(struct region_sync *sync, struct span region, int64_t rtt_ms)
 {
-    struct peer *p = sync_peer_find(y, region);
+    struct peer *p = sync_peer_find(sync, region);
     if (p)
         p->rtt_ms = rtt_ms;
 }
 
-struct region_peer_status region_sync_get_peer_status(const struct region_sync *y,
+struct region_peer_status region_sync_get_peer_status(const struct region_sync *sync,
                                                       struct span region)
 {
-    const struct region_state *s = *y->state;
-    const struct peer *p = sync_peer_find(y, region);
+    const struct region_state *s = *sync->state;
+    const struct peer *p = sync_peer_find(sync, region);
     if (!p || !s)
         return (struct region_peer_status){ 0 };
     struct region_peer_status out = { .clock_ahead = p->clock_ahead,
@@ -413,22 +416,22 @@ static bool lower_to_peer_minimum(struct region_sync *y, uint32_t group, struct 
     return all;
 }
 
-void sync_advance_stable_vector(struct region_sync *y, uint32_t group)
+void sync_advance_stable_vector(struct region_sync *sync, uint32_t group)
 {
-    const struct region_state *s = *y->state;
+    const struct region_state *s = *sync->state;
     const struct group *g = &s->groups[group];
     struct region_vector v = { 0 };
     if (!region_self_is_in_replication_group(s, group) || region_is_catching_up(s, group) ||
-        anti_entropy_group_under_repair(y) == group)
+        anti_entropy_group_under_repair(sync) == group)
         return;
-    region_vector_copy(&v, y->alloc, &g->applied);
-    if (lower_to_peer_minimum(y, group, &v) &&
+    region_vector_copy(&v, sync->alloc, &g->applied);
+    if (lower_to_peer_minimum(sync, group, &v) &&
         (g->unswept || !region_vector_dominates(&g->stable, &v))) {
-        region_vector_encode(&v, sync_get_scratch_buffer(y));
-        sync_propose(y, (struct region_command){ .kind = REGION_DO_STABLE,
-                                                 .group = group,
-                                                 .number = s->table->version,
-                                                 .bytes = buf_all(&y->bytes) });
+        region_vector_encode(&v, sync_get_scratch_buffer(sync));
+        sync_propose(sync, (struct region_command){ .kind = REGION_DO_STABLE,
+                                                    .group = group,
+                                                    .number = s->table->version,
+                                                    .bytes = buf_all(&sync->bytes) });
     }
-    region_vector_close(&v, y->alloc);
+    region_vector_close(&v, sync->alloc);
 }

@@ -9,10 +9,10 @@ enum { SOURCE_WAIT_MS = 3000 };
  * outdated data. The better source may be busy switching to a new writer id. */
 enum { NEWER_SOURCE_WAIT_MS = 15000 };
 
-void region_sync_schedule_repair(struct region_sync *y, struct span region)
+void region_sync_schedule_repair(struct region_sync *sync, struct span region)
 {
-    for (size_t i = 0; i < y->peers.n; i++) {
-        struct peer *p = y->peers.items[i];
+    for (size_t i = 0; i < sync->peers.n; i++) {
+        struct peer *p = sync->peers.items[i];
         for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++)
             if (!region.len || span_equal(region, name_of(&p->name))) {
                 p->groups[group].repair = p->groups[group].told;
@@ -35,10 +35,10 @@ static void schedule_asked_repairs(struct region_sync *y, struct region_state *s
     s->repairs_asked = 0;
 }
 
-void region_sync_allow_catch_up_from(struct region_sync *y, struct span region)
+void region_sync_force_catch_up_source(struct region_sync *sync, struct span region)
 {
-    for (size_t i = 0; i < y->peers.n; i++)
-        y->peers.items[i]->trusted = span_equal(region, name_of(&y->peers.items[i]->name));
+    for (size_t i = 0; i < sync->peers.n; i++)
+        sync->peers.items[i]->trusted = span_equal(region, name_of(&sync->peers.items[i]->name));
 }
 
 /* True if this region has not applied all records of some retired writer id. If `v`, a peer's
@@ -75,7 +75,7 @@ static bool is_outdated_source(const struct region_sync *y, const struct peer_gr
             continue;
         for (size_t j = 0; j < stable->n; j++) {
             struct region_record_id dot = stable->items[j];
-            uint64_t needed = region_required_record_for_dependency(s, group, dot);
+            uint64_t needed = region_resolve_dependency_record_number(s, group, dot);
             if (needed > region_vector_get(&source->heads.applied, dot.origin) &&
                 needed > region_vector_get(&s->groups[group].applied, dot.origin))
                 return true;
@@ -173,27 +173,28 @@ static void repair_if_due(struct region_sync *y, uint32_t group)
     }
 }
 
-void anti_entropy_start_if_needed(struct region_sync *y)
+void anti_entropy_start_if_needed(struct region_sync *sync)
 {
-    const struct region_state *s = *y->state;
+    const struct region_state *s = *sync->state;
     const struct region_table *t = state_table(s);
-    if (y->set.repair_ms && y->now_ms >= y->repair_ms) {
-        if (y->repair_ms)
-            region_sync_schedule_repair(y, SPAN_NONE);
-        y->repair_ms = y->now_ms + y->set.repair_ms;
+    if (sync->set.repair_ms && sync->now_ms >= sync->repair_ms) {
+        if (sync->repair_ms)
+            region_sync_schedule_repair(sync, SPAN_NONE);
+        sync->repair_ms = sync->now_ms + sync->set.repair_ms;
     }
-    schedule_asked_repairs(y, *y->state);
-    y->status.no_source = false;
-    for (size_t i = 0;
-         i < t->n_groups && !y->pending && (!y->comparison || anti_entropy_group_under_repair(y));
+    schedule_asked_repairs(sync, *sync->state);
+    sync->status.no_source = false;
+    for (size_t i = 0; i < t->n_groups && !sync->pending &&
+                       (!sync->comparison || anti_entropy_group_under_repair(sync));
          i++) {
         uint32_t group = t->groups[i].id;
         /* Abandon a comparison that failed or that a previous leader began. */
         if (s->groups[group].comparison)
-            sync_propose(y, (struct region_command){ .kind = REGION_DO_COMPARE, .group = group });
+            sync_propose(sync,
+                         (struct region_command){ .kind = REGION_DO_COMPARE, .group = group });
         else if (region_self_is_in_replication_group(s, group))
-            compare_if_needed(y, group);
+            compare_if_needed(sync, group);
     }
-    for (size_t i = 0; i < t->n_groups && !y->pending; i++)
-        repair_if_due(y, t->groups[i].id);
+    for (size_t i = 0; i < t->n_groups && !sync->pending; i++)
+        repair_if_due(sync, t->groups[i].id);
 }

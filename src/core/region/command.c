@@ -48,7 +48,7 @@ static uint64_t last_applied_number(void *state, uint32_t group, uint64_t origin
 
 static uint64_t last_chain_hash(void *state, uint32_t group, uint64_t origin)
 {
-    return region_get_hash_of_applied_records(state, group, origin);
+    return region_get_applied_chain_hash(state, group, origin);
 }
 
 /* Records the cluster id and the seal key's fingerprint that the command carries. A cluster
@@ -91,7 +91,7 @@ static enum err check_keys_of_prefix(struct region_state *s, const struct region
  * group instead of extending this one. */
 static void protect_previous_groups(const struct region_state *s, struct region_change *c)
 {
-    if (region_has_copy_recovery(s) && region_change_extends_previous_group(state_table(s), c))
+    if (region_has_copy_recovery(s) && region_change_only_grows_previous_group(state_table(s), c))
         c->force = true;
 }
 
@@ -129,8 +129,8 @@ static enum err do_table(struct execution *x)
 {
     struct region_state *s = x->s;
     uint64_t epoch = state_table(s)->epoch, origin = s->table->origin;
-    uint64_t cut = state_table(s)->cut, confirmed = region_last_confirmed_rule_change_time(s);
-    struct saved_failover_epoch eras = failover_epoch_save_for_rule_change(s, x->arena);
+    uint64_t cut = state_table(s)->cut, confirmed = region_last_acked_rule_change_time(s);
+    struct saved_failover_epoch eras = failover_epoch_save(s, x->arena);
     bool new_cluster = epoch && s->cluster && x->c->cluster && s->cluster != x->c->cluster;
     record_cluster_identity(x);
     struct state_before_table_change before = {
@@ -158,9 +158,9 @@ static enum err do_table(struct execution *x)
          * proposal is exempt: it takes effect immediately only if there is no other region, and
          * then it was never confirmed. */
         if (x->c->kind != REGION_DO_CHANGE)
-            region_detect_forgotten_rule_change(s, confirmed, x->now_ms);
+            region_freeze_writes_if_disk_rolled_back(s, confirmed, x->now_ms);
         region_move_crdt_parts_to_new_group(s);
-        failover_epoch_restore_saved(s, eras, x->now_ms);
+        failover_epoch_restore(s, eras, x->now_ms);
     }
     if (epoch != state_table(s)->epoch)
         failover_epoch_bump_for_new_prefixes(s, x->now_ms);
@@ -199,7 +199,7 @@ static enum err do_move(struct execution *x)
     for (size_t i = 0; i < n; i++)
         region_apply_home_change_op(s, &ops[i], mark);
     if (starts_eras)
-        failover_epoch_bump_past_key_versions(s, rule, x->now_ms);
+        failover_epoch_raise_above_existing_versions(s, rule, x->now_ms);
     if (m.kind == REGION_MOVE_TAKE)
         failover_epoch_bump_after_data_loss(s, rule, earlier_home, x->now_ms);
     revocation_remove_all_revoked_grants(s, NULL);
@@ -392,6 +392,6 @@ struct region_command_result region_execute_command(struct region_state *s,
     s->command_ms = now_ms;
     enum err err = kinds[c->kind].run(&x);
     s->command_ms = 0;
-    crdt_store_merged_value_of_previous_key(s, SPAN_NONE);
+    crdt_flush_pending_merge(s, SPAN_NONE);
     return (struct region_command_result){ err, x.outcome, s->began };
 }

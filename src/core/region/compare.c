@@ -40,7 +40,7 @@ struct comparison {
     uint64_t jumps, entries;
     struct arena arena;
     struct region_vector theirs, their_stable;
-    struct history_check verification;
+    struct fork_check verification;
     struct region_snapshot *pin;
     struct {
         size_t rule, budget;
@@ -54,7 +54,7 @@ struct comparison {
     struct map lacked;
 };
 
-uint64_t anti_entropy_hash_entry(uint64_t id, const struct entry *e)
+uint64_t anti_entropy_hash_entry(uint64_t id, const struct region_entry *e)
 {
     enum { KEY_BITS = BUCKET_BITS_MAX };
     const uint64_t fields[] = { e->hlc, e->origin, e->number, (uint64_t)e->version,
@@ -67,14 +67,14 @@ uint64_t anti_entropy_hash_entry(uint64_t id, const struct entry *e)
     return (uint64_t)crc32c(0, e->key.data, e->key.len) << (64 - KEY_BITS) | hash >> KEY_BITS;
 }
 
-static uint64_t key_hash(const struct region_sync *y, const struct entry *e)
+static uint64_t key_hash(const struct region_sync *y, const struct region_entry *e)
 {
     return siphash((struct siphash_key){ y->exchange.id, e->space }, e->key, SPAN_NONE);
 }
 
 /* Proposes an anti-entropy command. `replaced` is an entry for the key that the command replaces or
  * removes, or NULL. */
-static void propose_for(struct region_sync *y, const struct entry *replaced, uint8_t kind,
+static void propose_for(struct region_sync *y, const struct region_entry *replaced, uint8_t kind,
                         uint64_t number, struct span bytes)
 {
     sync_propose(y, (struct region_command){ .kind = kind,
@@ -107,61 +107,61 @@ static enum progress send_request(struct region_sync *y, enum message_kind kind,
 
 /* ---- opening and closing ---- */
 
-void anti_entropy_start(struct region_sync *y, struct peer *p, uint32_t group, bool repair)
+void anti_entropy_start(struct region_sync *sync, struct peer *p, uint32_t group, bool repair)
 {
-    anti_entropy_close(y);
-    struct comparison *c = y->comparison = mem_zero(y->alloc, sizeof(*c));
+    anti_entropy_close(sync);
+    struct comparison *c = sync->comparison = mem_zero(sync->alloc, sizeof(*c));
     c->group = group;
     c->repair = repair;
-    c->voids = (*y->state)->groups[group].voids;
-    c->began_ms = y->now_ms;
-    arena_open(&c->arena, y->alloc);
-    map_open(&c->received, y->alloc);
-    map_open(&c->lacked, y->alloc);
-    sync_begin_peer_exchange(y, p);
-    replication_positions_encode(*y->state, group, !p, sync_get_scratch_buffer(y));
+    c->voids = (*sync->state)->groups[group].voids;
+    c->began_ms = sync->now_ms;
+    arena_open(&c->arena, sync->alloc);
+    map_open(&c->received, sync->alloc);
+    map_open(&c->lacked, sync->alloc);
+    sync_begin_peer_exchange(sync, p);
+    replication_positions_encode(*sync->state, group, !p, sync_get_scratch_buffer(sync));
     if (!p) { /* we are alone in the group, so just remove our discarded entries */
-        propose(y, REGION_DO_COMPARE, 0, buf_all(&y->bytes));
+        propose(sync, REGION_DO_COMPARE, 0, buf_all(&sync->bytes));
         c->phase = BEGUN;
         return;
     }
-    struct buf *q = sync_begin_request(y, MESSAGE_OPEN);
+    struct buf *q = sync_begin_request(sync, MESSAGE_OPEN);
     buf_u8(q, (uint8_t)group);
     buf_u8(q, repair);
     buf_u8(q, !p->groups[group].source);
-    buf_span(q, buf_all(&y->bytes));
-    sync_send_request_to_peer(y);
+    buf_span(q, buf_all(&sync->bytes));
+    sync_send_request_to_peer(sync);
 }
 
-void anti_entropy_close(struct region_sync *y)
+void anti_entropy_close(struct region_sync *sync)
 {
-    struct comparison *c = y->comparison;
+    struct comparison *c = sync->comparison;
     if (!c)
         return;
-    history_check_switch_to_source_peer(y, &c->verification);
-    if (y->exchange.peer) {
-        struct buf *q = sync_begin_request(y, MESSAGE_CLOSE);
+    fork_check_switch_to_source_peer(sync, &c->verification);
+    if (sync->exchange.peer) {
+        struct buf *q = sync_begin_request(sync, MESSAGE_CLOSE);
         if (c->asks_for_repair)
             buf_u8(q, 1);
-        sync_send_request_to_peer(y);
+        sync_send_request_to_peer(sync);
     }
-    sync_begin_peer_exchange(y, NULL);
+    sync_begin_peer_exchange(sync, NULL);
     /* Tombstone collection was paused during this comparison. Reset its timer, so that it runs
      * before the next comparison starts. */
-    y->stable_ms = 0;
+    sync->stable_ms = 0;
     region_snapshot_close(c->pin);
-    VEC_CLOSE(&c->hashes, y->alloc);
+    VEC_CLOSE(&c->hashes, sync->alloc);
     map_close(&c->received);
     map_close(&c->lacked);
-    region_vector_close(&c->verification.unverified, y->alloc);
+    region_vector_close(&c->verification.unverified, sync->alloc);
     arena_close(&c->arena);
-    mem_free(y->alloc, c, sizeof(*c));
-    y->comparison = NULL;
+    mem_free(sync->alloc, c, sizeof(*c));
+    sync->comparison = NULL;
 }
 
-uint32_t anti_entropy_group_under_repair(const struct region_sync *y)
+uint32_t anti_entropy_group_under_repair(const struct region_sync *sync)
 {
-    return y->comparison && y->comparison->repair ? y->comparison->group : 0;
+    return sync->comparison && sync->comparison->repair ? sync->comparison->group : 0;
 }
 
 /* ---- phases ---- */
@@ -185,7 +185,7 @@ static enum progress step_opened(struct region_sync *y, struct comparison *c)
     p->clock_ahead = region_clock_skew_wait_ms(s, h.last_hlc, y->wall_ms) > 0;
     if (p->clock_ahead)
         return FAILED;
-    c->verification = (struct history_check){
+    c->verification = (struct fork_check){
         .source = p, .group = c->group, .theirs = h, .deadline_ms = y->now_ms + SYNC_OPEN_MS
     };
     propose(y, REGION_DO_COMPARE, 0, y->exchange.in.rest);
@@ -194,7 +194,7 @@ static enum progress step_opened(struct region_sync *y, struct comparison *c)
 
 static enum progress step_begun(struct region_sync *y, struct comparison *c)
 {
-    if (!history_check_run_step(y, &c->verification))
+    if (!fork_check_run_step(y, &c->verification))
         return WAITING;
     y->status.unverified += c->verification.unverified.n > 0;
     c->pin = region_snapshot_open(*y->state, c->group);
@@ -217,9 +217,9 @@ static bool visit_stray(void *context, struct span key, const struct kv_version 
     }
     if (!v || (v->stamped && !rule->type))
         return true;
-    struct entry here = region_entry_from_kv_version(s, v),
-                 none = { .key = key, .time_ms = y->wall_ms };
-    if (!region_entry_is_unknown_to_replication(s, &here))
+    struct region_entry here = region_entry_from_kv_version(s, v),
+                        none = { .key = key, .time_ms = y->wall_ms };
+    if (!region_entry_is_untracked(s, &here))
         return true;
     if (s->failover_rules) {
         propose_for(y, &here, REGION_DO_LEFTOVER, REGION_KEY, key);
@@ -258,7 +258,7 @@ static enum progress step_save_strays(struct region_sync *y, struct comparison *
     return CONTINUING;
 }
 
-static bool visit_hash(void *context, const struct entry *e)
+static bool visit_hash(void *context, const struct region_entry *e)
 {
     struct region_sync *y = context;
     if (comparison_uses_hash_for(e))
@@ -320,13 +320,13 @@ static enum progress step_send_hashes(struct region_sync *y, struct comparison *
 /* True if the entry needs a log command. Most tombstones do not: this region already has them, or
  * had them and dropped them. */
 static bool needs_command(const struct region_state *s, const struct comparison *c,
-                          const struct entry *e)
+                          const struct region_entry *e)
 {
     if (c->repair)
         return anti_entropy_entry_needs_repair(s, e);
     if (e->there != THERE_DELETED || e->past || s->groups[c->group].voids)
         return true;
-    struct entry here = region_entry_find(s, e->space, e->key);
+    struct region_entry here = region_entry_find(s, e->space, e->key);
     return here.there ? here.fate || region_entry_compare(s, e, &here) != 0
                       : !entry_is_in_vector(e, &s->groups[c->group].applied);
 }
@@ -334,11 +334,11 @@ static bool needs_command(const struct region_state *s, const struct comparison 
 /* Undoes a discarded local write before the source region's entry `theirs` is merged. If the value
  * that the discarded write overwrote is newer than `theirs`, this proposes to restore that value.
  * `theirs` then loses to it, and becomes a conflict unless we had already seen `theirs`. */
-static void restore_hidden_winner(struct region_sync *y, const struct entry *theirs)
+static void restore_hidden_winner(struct region_sync *y, const struct region_entry *theirs)
 {
     const struct region_state *s = *y->state;
-    struct entry here = region_entry_find(s, theirs->space, theirs->key), buried;
-    if (!anti_entropy_find_overwritten_value(s, &here, &buried) ||
+    struct region_entry here = region_entry_find(s, theirs->space, theirs->key), buried;
+    if (!anti_entropy_find_undo_entry(s, &here, &buried) ||
         region_entry_compare(s, &buried, theirs) <= 0)
         return;
     region_entry_encode(&buried, sync_get_scratch_buffer(y));
@@ -348,14 +348,14 @@ static void restore_hidden_winner(struct region_sync *y, const struct entry *the
 
 /* Call before the source region's entry `theirs` replaces our entry. Saves our entry as a conflict
  * if we could not verify that the source ever had it. */
-static void keep_unverified_entry(struct region_sync *y, const struct entry *theirs)
+static void keep_unverified_entry(struct region_sync *y, const struct region_entry *theirs)
 {
     const struct region_state *s = *y->state;
     struct comparison *c = y->comparison;
     if (!c->verification.unverified.n)
         return;
-    struct entry here = region_entry_find(s, theirs->space, theirs->key);
-    if (!history_check_peer_may_have_missed_entry(y, &c->verification, &here) ||
+    struct region_entry here = region_entry_find(s, theirs->space, theirs->key);
+    if (!fork_check_peer_may_lack_entry(y, &c->verification, &here) ||
         region_entry_compare(s, theirs, &here) <= 0 ||
         !conflict_encode_entry(s, c->group, &here, theirs, sync_get_scratch_buffer(y)))
         return;
@@ -366,9 +366,9 @@ static void keep_unverified_entry(struct region_sync *y, const struct entry *the
 /* True if the source region's entry is older than ours, although the source has applied the record
  * that wrote ours. */
 static bool source_is_outdated(const struct region_state *s, const struct comparison *c,
-                               const struct entry *theirs)
+                               const struct region_entry *theirs)
 {
-    struct entry here = region_entry_find(s, theirs->space, theirs->key);
+    struct region_entry here = region_entry_find(s, theirs->space, theirs->key);
     if (!theirs->there || !entry_is_valid(&here) || !entry_is_in_vector(&here, &c->theirs) ||
         (here.there == THERE_DELETED && theirs->there == THERE_DELETED) ||
         anti_entropy_entry_needs_repair(s, theirs))
@@ -384,7 +384,7 @@ static enum progress step_receive_entries(struct region_sync *y, struct comparis
     struct decoder *in = &y->exchange.in;
     while (in->rest.len > 1) {
         struct span bytes = in->rest;
-        struct entry e;
+        struct region_entry e;
         if (!window_open(y))
             return WAITING;
         region_entry_decode(in, &e);
@@ -428,19 +428,20 @@ static enum progress step_receive_lacks(struct region_sync *y, struct comparison
 /* Returns the replacement for `e`, a local entry that the source region lacks. Normally that is an
  * empty entry, which removes the key. If `e` is a discarded write, it is the value that `e`
  * overwrote, unless the source has since deleted that value. */
-static struct entry replacement_entry(struct region_sync *y, const struct entry *e)
+static struct region_entry replacement_entry(struct region_sync *y, const struct region_entry *e)
 {
     const struct comparison *c = y->comparison;
-    struct entry here = region_entry_find(*y->state, e->space, e->key), buried;
-    if (anti_entropy_find_overwritten_value(*y->state, &here, &buried) &&
+    struct region_entry here = region_entry_find(*y->state, e->space, e->key), buried;
+    if (anti_entropy_find_undo_entry(*y->state, &here, &buried) &&
         (!entry_is_in_vector(&buried, &c->theirs) || map_get(&c->received, key_hash(y, e))))
         return buried;
-    struct entry next = { .key = e->key, .space = e->space, .time_ms = y->wall_ms };
+    struct region_entry next = { .key = e->key, .space = e->space, .time_ms = y->wall_ms };
     /* An entry from the prefix's previous sharing rule was once in every region, so the source can
      * lack it only because the key was deleted. That is not a conflict. Replacing the entry with a
      * tombstone avoids storing one, and reshare.c removes the tombstone later. */
-    if (region_entry_synced_under_old_prefix_rule(*y->state, &here) && c->theirs.n &&
-        !region_copy_is_doubtful(*y->state, region_entry_find_prefix_rule(*y->state, &here))) {
+    if (region_entry_replicated_under_old_rule(*y->state, &here) && c->theirs.n &&
+        !region_prefix_data_may_be_from_backup(*y->state,
+                                               region_entry_find_prefix_rule(*y->state, &here))) {
         next.there = THERE_DELETED;
         next.hlc = here.hlc;
         next.origin = c->theirs.items[0].origin;
@@ -449,7 +450,7 @@ static struct entry replacement_entry(struct region_sync *y, const struct entry 
 }
 
 /* True if the source has neither this value nor another entry for its key. */
-static bool source_lacks_key(struct region_sync *y, const struct entry *e)
+static bool source_lacks_key(struct region_sync *y, const struct region_entry *e)
 {
     const struct comparison *c = y->comparison;
     return comparison_uses_hash_for(e) && c->lacked.n &&
@@ -457,7 +458,7 @@ static bool source_lacks_key(struct region_sync *y, const struct entry *e)
            !map_get(&c->received, key_hash(y, e));
 }
 
-static bool visit_lacked(void *context, const struct entry *e)
+static bool visit_lacked(void *context, const struct region_entry *e)
 {
     struct region_sync *y = context;
     struct comparison *c = y->comparison;
@@ -465,7 +466,7 @@ static bool visit_lacked(void *context, const struct entry *e)
     return true;
 }
 
-static bool visit_prune(void *context, const struct entry *e)
+static bool visit_prune(void *context, const struct region_entry *e)
 {
     struct region_sync *y = context;
     const struct region_state *s = *y->state;
@@ -474,7 +475,7 @@ static bool visit_prune(void *context, const struct entry *e)
     if (e->fate && anti_entropy_must_discard_entry(s, c->group, e))
         goes = region_entry_find(s, e->space, e->key).fate != FATE_VALID;
     if (goes) {
-        struct entry next = replacement_entry(y, e);
+        struct region_entry next = replacement_entry(y, e);
         region_entry_encode(&next, sync_get_scratch_buffer(y));
         c->entries++;
         /* The source region lacks our value, so it has either deleted the value or never had it.
@@ -517,11 +518,11 @@ static void abandon_branch(struct region_sync *y, uint32_t group)
     const struct region_retired_writer *e =
         region_find_retired_writer_id(state_table(s), group, origin);
     if (e && theirs == e->chain)
-        sync_propose(y, (struct region_command){
-                            .kind = REGION_DO_FORKED,
-                            .group = group,
-                            .origin = origin,
-                            .chain = region_get_hash_of_applied_records(s, group, origin) });
+        sync_propose(
+            y, (struct region_command){ .kind = REGION_DO_FORKED,
+                                        .group = group,
+                                        .origin = origin,
+                                        .chain = region_get_applied_chain_hash(s, group, origin) });
 }
 
 static bool still_valid(const struct region_sync *y, const struct comparison *c)
@@ -574,24 +575,24 @@ static void finish(struct region_sync *y, struct comparison *c)
     }
 }
 
-bool anti_entropy_run_step(struct region_sync *y)
+bool anti_entropy_run_step(struct region_sync *sync)
 {
     static enum progress (*const phases[PHASES])(struct region_sync *, struct comparison *) = {
         step_opened,      step_begun,           step_save_strays,   step_hashing, step_digested,
         step_send_hashes, step_receive_entries, step_receive_lacks, step_prune,   step_join,
     };
-    struct comparison *c = y->comparison;
-    struct exchange *x = &y->exchange;
+    struct comparison *c = sync->comparison;
+    struct exchange *x = &sync->exchange;
     if (x->answered == MESSAGE_FORKED)
-        abandon_branch(y, c->group);
-    enum progress progress = !still_valid(y, c) ? FAILED
-                             : x->waits         ? WAITING
-                                                : phases[c->phase](y, c);
+        abandon_branch(sync, c->group);
+    enum progress progress = !still_valid(sync, c) ? FAILED
+                             : x->waits            ? WAITING
+                                                   : phases[c->phase](sync, c);
     if (progress == DONE)
-        finish(y, c);
+        finish(sync, c);
     if (progress == FAILED && x->peer)
-        x->peer->ask_from_ms = y->now_ms + SYNC_RETRY_MS;
+        x->peer->ask_from_ms = sync->now_ms + SYNC_RETRY_MS;
     if (progress >= FAILED)
-        anti_entropy_close(y);
+        anti_entropy_close(sync);
     return progress == CONTINUING || progress == DONE;
 }

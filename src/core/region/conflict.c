@@ -18,7 +18,7 @@ static void write_hex(struct jsonw *w, const char *name, uint64_t v)
 }
 
 static void write_writer(const struct region_state *s, struct jsonw *w, const char *name,
-                         const struct entry *e, uint64_t named_origin)
+                         const struct region_entry *e, uint64_t named_origin)
 {
     jsonw_put_object(w, name);
     write_hex(w, "hlc", e->hlc);
@@ -31,7 +31,7 @@ static void write_writer(const struct region_state *s, struct jsonw *w, const ch
     jsonw_object_end(w);
 }
 
-void conflict_store_from_remote(struct region_state *s, const struct entry *e)
+void conflict_store_from_remote(struct region_state *s, const struct region_entry *e)
 {
     struct kv_put_result result;
     if (kv_get(s->kv, e->key, 0))
@@ -44,7 +44,7 @@ void conflict_store_from_remote(struct region_state *s, const struct entry *e)
 
 /* True if there is no real conflict: both entries are deletions, or one is a copy of the other that
  * was replicated again after a fork. */
-static bool nothing_lost(const struct entry *lost, const struct entry *won)
+static bool nothing_lost(const struct region_entry *lost, const struct region_entry *won)
 {
     if (lost->there != THERE_VALUE)
         return won->there == THERE_DELETED && !lost->fate;
@@ -57,7 +57,7 @@ static bool nothing_lost(const struct entry *lost, const struct entry *won)
  * two ways. This region has left the group, so the others may still have the key. Or the
  * anti-entropy source lacks some records that we have, and one of those may write the key again. */
 static bool deletion_may_be_undone(const struct region_state *s, uint32_t group,
-                                   const struct entry *lost)
+                                   const struct region_entry *lost)
 {
     const struct group *g = &s->groups[group];
     if (s->failover_rules && lost->fate == FATE_REVIEW &&
@@ -78,28 +78,28 @@ static bool is_bookkeeping(const struct region_state *s, struct span key)
  * replaced it. For example, both wrote the same value, or `lost` is a revocation that is enforced
  * separately (revocation.c). The result depends on the cluster version, because older releases do
  * store these conflicts and all members must agree. */
-static bool takes_effect(const struct region_state *s, uint32_t group, const struct entry *lost,
-                         const struct entry *won)
+static bool takes_effect(const struct region_state *s, uint32_t group,
+                         const struct region_entry *lost, const struct region_entry *won)
 {
-    if (region_losing_entry_is_redundant_copy(s, lost, won))
+    if (region_conflict_loser_is_duplicate(s, lost, won))
         return true;
     if (!regions_are_all_upgraded(s->table) || lost->space == REGION_PART)
         return false;
     if (lost->space == REGION_KEY && is_bookkeeping(s, lost->key))
         return true;
     if (s->denylist_rules && lost->space == REGION_KEY && region_is_denylist_key(lost->key))
-        return !region_lost_denylist_value_revokes_more(lost->value, won->value, 0);
-    if (revocations_cover_losing_secret_write(s, lost, won))
+        return !region_denylist_value_is_stricter(lost->value, won->value, 0);
+    if (revocation_makes_secret_conflict_redundant(s, lost, won))
         return true;
     if (lost->there != THERE_VALUE)
         return (won->there != THERE_VALUE && !deletion_may_be_undone(s, group, lost)) ||
                entry_is_marker(lost) || deletion_has_revocation_marker(s, lost) ||
-               revocation_will_delete_winning_write(s, lost, won);
+               revocation_overrides_conflict_winner(s, lost, won);
     return won->there == THERE_VALUE && lost->type == won->type &&
            span_equal(lost->value, won->value);
 }
 
-static struct span conflict_key(const struct entry *stored, const struct entry *lost,
+static struct span conflict_key(const struct region_entry *stored, const struct region_entry *lost,
                                 struct arena *arena)
 {
     uint64_t hash = siphash((struct siphash_key){ stored->space, 0 }, stored->key, SPAN_NONE);
@@ -112,16 +112,17 @@ static struct span conflict_key(const struct entry *stored, const struct entry *
  * show as the winner. The conflict's id is computed from `stored`, the losing write as it was
  * stored. `stored` and `lost` differ only for a CRDT, where `lost` is the equivalent client
  * operation, such as {"add": 5}. */
-static struct entry make_conflict(const struct region_state *s, uint32_t group,
-                                  const struct entry *stored, const struct entry *lost,
-                                  const struct entry *won, uint64_t winner, const char *why,
-                                  struct arena *arena)
+static struct region_entry make_conflict(const struct region_state *s, uint32_t group,
+                                         const struct region_entry *stored,
+                                         const struct region_entry *lost,
+                                         const struct region_entry *won, uint64_t winner,
+                                         const char *why, struct arena *arena)
 {
     struct buf name, body;
     struct jsonw w;
     if (!why)
         why = lost->fate ? "expelled"
-              : region_entry_home_move_count(s, lost) < region_entry_home_move_count(s, won)
+              : region_entry_home_generation(s, lost) < region_entry_home_generation(s, won)
                   ? "moved"
                   : "concurrent";
     buf_open(&name, s->alloc);
@@ -146,17 +147,17 @@ static struct entry make_conflict(const struct region_state *s, uint32_t group,
     if (lost->space == REGION_KEY)
         buf_span(&body, lost->value);
     buf_close(&name);
-    return (struct entry){ .key = conflict_key(stored, lost, arena),
-                           .there = THERE_VALUE,
-                           .count = 1,
-                           .version = 1,
-                           .value = arena_take(arena, &body),
-                           .time_ms = won->time_ms,
-                           .author = won->author };
+    return (struct region_entry){ .key = conflict_key(stored, lost, arena),
+                                  .there = THERE_VALUE,
+                                  .count = 1,
+                                  .version = 1,
+                                  .value = arena_take(arena, &body),
+                                  .time_ms = won->time_ms,
+                                  .author = won->author };
 }
 
 static void erase_from_conflict(struct region_state *s, const struct kv_version *v,
-                                const struct entry *later, struct arena *arena)
+                                const struct region_entry *later, struct arena *arena)
 {
     struct region_conflict c;
     struct kv_put_result result;
@@ -164,13 +165,13 @@ static void erase_from_conflict(struct region_state *s, const struct kv_version 
     if (region_conflict_decode(bytes, arena, &c) != ERR_OK || c.lost.deleted ||
         c.lost.origin != later->origin || span_is(c.why, "revoked"))
         return;
-    struct entry e = { .key = c.key,
-                       .there = THERE_VALUE,
-                       .value = c.value,
-                       .hlc = c.lost.hlc,
-                       .origin = c.lost.origin,
-                       .number = c.lost.number };
-    revocation_erase_destroyed_versions(s, &e, arena);
+    struct region_entry e = { .key = c.key,
+                              .there = THERE_VALUE,
+                              .value = c.value,
+                              .hlc = c.lost.hlc,
+                              .origin = c.lost.origin,
+                              .number = c.lost.number };
+    revocation_erase_destroyed_secret_versions(s, &e, arena);
     if (span_equal(e.value, c.value) || kv_get(s->kv, kv_key(v), 0) != v)
         return;
     struct span header = span_of(bytes.data, bytes.len - c.value.len);
@@ -184,11 +185,11 @@ static void erase_from_conflict(struct region_state *s, const struct kv_version 
 /* If the losing write `lost` destroyed versions of a secret, erases those versions from the
  * conflicts that were stored earlier for that secret. This cannot wait, because the revocation
  * marker that records the destruction is eventually dropped. */
-static void erase_from_earlier_conflicts(struct region_state *s, const struct entry *lost)
+static void erase_from_earlier_conflicts(struct region_state *s, const struct region_entry *lost)
 {
     enum { PAGE = 1000, HASH_DIGITS = 16 };
     struct arena arena;
-    if (!s->table->restore_rules || !revocation_writer_marked_secret(s, lost))
+    if (!s->table->restore_rules || !secret_has_own_revocation_marker(s, lost))
         return;
     arena_open_small(&arena, s->alloc);
     struct span end = conflict_key(lost, lost, &arena),
@@ -203,10 +204,10 @@ static void erase_from_earlier_conflicts(struct region_state *s, const struct en
     arena_close(&arena);
 }
 
-static void add(struct region_state *s, uint32_t group, const struct entry *lost,
-                const struct entry *won, uint64_t winner, const char *why)
+static void add(struct region_state *s, uint32_t group, const struct region_entry *lost,
+                const struct region_entry *won, uint64_t winner, const char *why)
 {
-    struct entry write = *lost;
+    struct region_entry write = *lost;
     struct arena arena;
     bool revoked = why && !strcmp(why, "revoked");
     /* The encryption keys in a losing write are normally archived, so that they can still decrypt.
@@ -216,15 +217,15 @@ static void add(struct region_state *s, uint32_t group, const struct entry *lost
     if (!revoked)
         erase_from_earlier_conflicts(s, lost);
     if (nothing_lost(lost, won) ||
-        (!revoked_key && keyring_save_keys_of_losing_write(s, lost, won)) ||
+        (!revoked_key && keyring_archive_keys_lost_in_conflict(s, lost, won)) ||
         takes_effect(s, group, lost, won) ||
         (lost->space == REGION_PART &&
-         !crdt_rewrite_losing_part_as_client_op(s, &write, won, may_exist)))
+         !crdt_convert_conflict_to_client_op(s, &write, won, may_exist)))
         return;
     /* The losing value was local to this region before its prefix was shared. Other regions may
      * lose local values for the same key, so add our writer id and the write's time to keep the
      * conflict ids distinct. */
-    if ((!why || !lost->hlc) && region_key_was_local_before_sharing(s, lost)) {
+    if ((!why || !lost->hlc) && region_entry_predates_replication(s, lost)) {
         why = "local";
         write.hlc = region_hlc(lost->time_ms);
         write.origin = s->table->origin;
@@ -236,20 +237,23 @@ static void add(struct region_state *s, uint32_t group, const struct entry *lost
      * revocation markers for versions that the conflict must keep, and erasing would remove those
      * too. */
     if (!revoked)
-        revocation_erase_destroyed_versions(s, &write, &arena);
-    struct entry conflict = make_conflict(s, group, lost, &write, won, winner, why, &arena);
+        revocation_erase_destroyed_secret_versions(s, &write, &arena);
+    struct region_entry conflict = make_conflict(s, group, lost, &write, won, winner, why, &arena);
     conflict_store_from_remote(s, &conflict);
     arena_close(&arena);
 }
 
-bool conflict_encode_entry(const struct region_state *s, uint32_t group, const struct entry *lost,
-                           const struct entry *won, struct buf *out)
+bool conflict_encode_entry(const struct region_state *s, uint32_t group,
+                           const struct region_entry *loser, const struct region_entry *winner,
+                           struct buf *out)
 {
     struct arena arena;
-    if (lost->space == REGION_PART || nothing_lost(lost, won) || takes_effect(s, group, lost, won))
+    if (loser->space == REGION_PART || nothing_lost(loser, winner) ||
+        takes_effect(s, group, loser, winner))
         return false;
     arena_open_small(&arena, s->alloc);
-    struct entry conflict = make_conflict(s, group, lost, lost, won, won->origin, "repair", &arena);
+    struct region_entry conflict =
+        make_conflict(s, group, loser, loser, winner, winner->origin, "repair", &arena);
     bool fits = conflict.value.len <= REGION_OPS_BYTES_MAX;
     if (fits)
         region_entry_encode(&conflict, out);
@@ -257,25 +261,25 @@ bool conflict_encode_entry(const struct region_state *s, uint32_t group, const s
     return fits;
 }
 
-void conflict_add(struct region_state *s, uint32_t group, const struct entry *lost,
-                  const struct entry *won, const char *why)
+void conflict_add(struct region_state *s, uint32_t group, const struct region_entry *loser,
+                  const struct region_entry *winner, const char *why)
 {
-    add(s, group, lost, won, won->origin, why);
+    add(s, group, loser, winner, winner->origin, why);
 }
 
-void conflict_remove(struct region_state *s, const struct entry *lost)
+void conflict_remove(struct region_state *s, const struct region_entry *loser)
 {
     struct kv_delete_result gone;
-    region_begin_txn(s, lost->time_ms, lost->author);
-    struct kv_delete request = { .key = conflict_key(lost, lost, &s->out) };
+    region_begin_txn(s, loser->time_ms, loser->author);
+    struct kv_delete request = { .key = conflict_key(loser, loser, &s->out) };
     enum err err = kv_delete(s->kv, &request, &s->out, &gone);
     CHECK(err == ERR_OK);
 }
 
-void conflict_add_for_revocation(struct region_state *s, const struct entry *lost,
-                                 const struct entry *won, uint64_t revoker)
+void conflict_add_revoked_write(struct region_state *s, const struct region_entry *loser,
+                                const struct region_entry *winner, uint64_t revoker)
 {
-    add(s, AUTH_GROUP, lost, won, s->revocation_rules ? revoker : won->origin, "revoked");
+    add(s, AUTH_GROUP, loser, winner, s->revocation_rules ? revoker : winner->origin, "revoked");
 }
 
 /* ---- reading ---- */

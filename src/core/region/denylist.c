@@ -16,28 +16,29 @@ bool region_is_denylist_key(struct span key)
            span_starts(key, keys_prefix(KEYS_MESH_REVOKED));
 }
 
-bool region_lost_denylist_value_revokes_more(struct span lost, struct span current, int64_t now_ms)
+bool region_denylist_value_is_stricter(struct span value, struct span current, int64_t now_ms)
 {
     int64_t until_ms;
-    if (!number_read(span_cut(&lost, ' '), &until_ms) || until_ms <= now_ms)
+    if (!number_read(span_cut(&value, ' '), &until_ms) || until_ms <= now_ms)
         return false;
-    bool immediate = !lost.len;
+    bool immediate = !value.len;
     return !current.len || (immediate && memchr(current.data, ' ', current.len));
 }
 
-bool denylist_must_keep_local_entry(const struct region_state *s, const struct entry *here,
-                                    const struct entry *theirs)
+bool denylist_local_entry_is_stricter(const struct region_state *s,
+                                      const struct region_entry *local,
+                                      const struct region_entry *remote)
 {
     /* Passing 0 as the current time makes every denylist entry count as unexpired, so none is
      * dropped here. Only the home region may delete expired entries, after checking its clock. */
-    return s->denylist_rules && here->fate == FATE_REVIEW && here->space == REGION_KEY &&
-           region_is_denylist_key(here->key) &&
-           region_lost_denylist_value_revokes_more(here->value, theirs->value, 0);
+    return s->denylist_rules && local->fate == FATE_REVIEW && local->space == REGION_KEY &&
+           region_is_denylist_key(local->key) &&
+           region_denylist_value_is_stricter(local->value, remote->value, 0);
 }
 
 struct discarded {
     struct region_state *state;
-    VEC(struct entry) entries;
+    VEC(struct region_entry) entries;
 };
 
 static bool collect_discarded(void *context, struct span key, const struct kv_version *v)
@@ -45,18 +46,18 @@ static bool collect_discarded(void *context, struct span key, const struct kv_ve
     struct discarded *d = context;
     if (!region_is_denylist_key(key))
         return false;
-    struct entry e = region_entry_from_kv_version(d->state, v);
+    struct region_entry e = region_entry_from_kv_version(d->state, v);
     if (e.fate == FATE_REVIEW)
         VEC_PUSH(&d->entries, d->state->alloc, e);
     return true;
 }
 
-static void rereplicate_list(struct region_state *s, enum keys_name list)
+static void rereplicate_list(struct region_state *s, enum keys_prefix_id list)
 {
     struct discarded d = { .state = s };
     kv_scan(s->kv, keys_prefix(list), 0, collect_discarded, &d);
     for (size_t i = 0; i < d.entries.n; i++) {
-        struct entry *e = &d.entries.items[i];
+        struct region_entry *e = &d.entries.items[i];
         region_set_entry_timestamp_and_record_id(s, AUTH_GROUP, region_next_hlc(s), e);
         struct region_op op = region_op_from_entry(e);
         region_entry_store(s, AUTH_GROUP, e);

@@ -2,7 +2,7 @@
  * user or role, together with the stamp of the record that wrote it. */
 #include "core/region/typed.h"
 
-void region_entry_encode(const struct entry *e, struct buf *out)
+void region_entry_encode(const struct region_entry *e, struct buf *out)
 {
     buf_u8(out, e->space);
     buf_u8(out, e->there);
@@ -21,9 +21,9 @@ void region_entry_encode(const struct entry *e, struct buf *out)
     buf_sized(out, e->value);
 }
 
-void region_entry_decode(struct decoder *in, struct entry *out)
+void region_entry_decode(struct decoder *in, struct region_entry *out)
 {
-    *out = (struct entry){ .space = decoder_read_byte(in, REGION_SPACES - 1) };
+    *out = (struct region_entry){ .space = decoder_read_byte(in, REGION_SPACES - 1) };
     out->there = decoder_read_byte(in, THERE_DELETED);
     out->past = decoder_read_byte(in, 1);
     out->key = decoder_read_bytes(in, INT32_MAX);
@@ -45,12 +45,12 @@ void region_entry_decode(struct decoder *in, struct entry *out)
 
 /* ---- reading ---- */
 
-static void read_stamp(const struct region_state *s, struct kv_stamp stamp, struct entry *e)
+static void read_stamp(const struct region_state *s, struct kv_stamp stamp, struct region_entry *e)
 {
     size_t index = stamp.dot % ROWS_MAX;
     if (index >= s->rows.n)
         return;
-    const struct row *row = &s->rows.items[index];
+    const struct writer_state *row = &s->rows.items[index];
     e->hlc = stamp.hlc;
     e->origin = row->origin;
     e->number = stamp.dot >> ROW_BITS;
@@ -61,65 +61,68 @@ static void read_stamp(const struct region_state *s, struct kv_stamp stamp, stru
         e->fate = FATE_UNSTAMPED;
 }
 
-struct kv_stamp region_entry_make_write_stamp(struct region_state *s, uint32_t group,
-                                              const struct entry *e)
+struct kv_stamp region_entry_make_kv_stamp(struct region_state *s, uint32_t group,
+                                           const struct region_entry *e)
 {
     return (struct kv_stamp){ e->hlc, e->number << ROW_BITS |
                                           region_find_or_add_writer_state(s, group, e->origin) };
 }
 
-struct entry region_entry_from_kv_version(const struct region_state *s, const struct kv_version *v)
+struct region_entry region_entry_from_kv_version(const struct region_state *s,
+                                                 const struct kv_version *v)
 {
     struct kv_stamp stamp = { 0 };
-    struct entry e = { .key = kv_key(v),
-                       .there = v->tombstone ? THERE_DELETED : THERE_VALUE,
-                       .fate = FATE_UNSTAMPED,
-                       .time_ms = kv_updated_ms(v),
-                       .author = kv_author(s->kv, v),
-                       .type = v->type,
-                       .count = kv_cumulative_version(v),
-                       .version = kv_version(v),
-                       .value = kv_value(v) };
+    struct region_entry e = { .key = kv_key(v),
+                              .there = v->tombstone ? THERE_DELETED : THERE_VALUE,
+                              .fate = FATE_UNSTAMPED,
+                              .time_ms = kv_updated_ms(v),
+                              .author = kv_author(s->kv, v),
+                              .type = v->type,
+                              .count = kv_cumulative_version(v),
+                              .version = kv_version(v),
+                              .value = kv_value(v) };
     if (kv_stamp_of(v, &stamp))
         read_stamp(s, stamp, &e);
     return e;
 }
 
-struct entry region_entry_from_non_kv_item(const struct region_state *s,
-                                           const struct non_kv_item *x)
+struct region_entry region_entry_from_non_kv_item(const struct region_state *s,
+                                                  const struct non_kv_item *x)
 {
-    struct entry e = { .key = span_of(x->bytes, x->key_len),
-                       .space = x->space,
-                       .there = x->value_len ? THERE_VALUE : THERE_DELETED,
-                       .time_ms = x->time_ms,
-                       .author = span_of(x->bytes + x->key_len, x->author_len),
-                       .count = 1,
-                       .version = 1,
-                       .value = span_of(x->bytes + x->key_len + x->author_len, x->value_len) };
+    struct region_entry e = { .key = span_of(x->bytes, x->key_len),
+                              .space = x->space,
+                              .there = x->value_len ? THERE_VALUE : THERE_DELETED,
+                              .time_ms = x->time_ms,
+                              .author = span_of(x->bytes + x->key_len, x->author_len),
+                              .count = 1,
+                              .version = 1,
+                              .value =
+                                  span_of(x->bytes + x->key_len + x->author_len, x->value_len) };
     read_stamp(s, x->stamp, &e);
     return e;
 }
 
-struct entry region_entry_find(const struct region_state *s, uint8_t space, struct span key)
+struct region_entry region_entry_find(const struct region_state *s, uint8_t space, struct span key)
 {
     const struct kv_version *v = space == REGION_KEY ? kv_get(s->kv, key, 0) : NULL;
     if (v)
         return region_entry_from_kv_version(s, v);
     const struct non_kv_item *x = non_kv_item_find(s, space, key);
-    return x ? region_entry_from_non_kv_item(s, x) : (struct entry){ .key = key, .space = space };
+    return x ? region_entry_from_non_kv_item(s, x)
+             : (struct region_entry){ .key = key, .space = space };
 }
 
 struct region_key_metadata region_get_key_replication_metadata(const struct region_state *s,
                                                                struct span key)
 {
-    struct entry e = s ? region_entry_find(s, REGION_KEY, key) : (struct entry){ 0 };
+    struct region_entry e = s ? region_entry_find(s, REGION_KEY, key) : (struct region_entry){ 0 };
     return (struct region_key_metadata){ e.hlc, e.origin, e.number, e.there == THERE_DELETED,
                                          e.there == THERE_VALUE ? kv_get(s->kv, key, 0) : NULL };
 }
 
 /* ---- ordering ---- */
 
-uint32_t region_entry_group_id(const struct region_state *s, const struct entry *e)
+uint32_t region_entry_group_id(const struct region_state *s, const struct region_entry *e)
 {
     if (e->space == REGION_PART) {
         const struct region_prefix_rule *rule =
@@ -129,18 +132,19 @@ uint32_t region_entry_group_id(const struct region_state *s, const struct entry 
     return e->space == REGION_KEY ? region_table_key_group_id(s->table, e->key) : AUTH_GROUP;
 }
 
-uint64_t region_entry_home_move_count(const struct region_state *s, const struct entry *e)
+uint64_t region_entry_home_generation(const struct region_state *s, const struct region_entry *e)
 {
     if (e->space == REGION_PART)
         return 0;
-    return regions_home_move_count_at_record(
+    return regions_home_generation_at_record(
         s->table, e->space == REGION_KEY ? e->key : REGION_OWN_RULE, e->origin, e->number);
 }
 
-int region_entry_compare(const struct region_state *s, const struct entry *a, const struct entry *b)
+int region_entry_compare(const struct region_state *s, const struct region_entry *a,
+                         const struct region_entry *b)
 {
-    const uint64_t x[] = { region_entry_home_move_count(s, a), a->hlc, a->origin, a->number };
-    const uint64_t y[] = { region_entry_home_move_count(s, b), b->hlc, b->origin, b->number };
+    const uint64_t x[] = { region_entry_home_generation(s, a), a->hlc, a->origin, a->number };
+    const uint64_t y[] = { region_entry_home_generation(s, b), b->hlc, b->origin, b->number };
     for (size_t i = 0; i < 4; i++)
         if (x[i] != y[i])
             return x[i] < y[i] ? -1 : 1;
@@ -154,14 +158,14 @@ int region_entry_compare(const struct region_state *s, const struct entry *a, co
 static void reimport_users_of_role(struct region_state *s, struct span role)
 {
     for (const struct non_kv_item *x = s->groups[AUTH_LIST].first; x; x = x->next) {
-        struct entry user = region_entry_from_non_kv_item(s, x);
+        struct region_entry user = region_entry_from_non_kv_item(s, x);
         if (!x->until && x->space == REGION_USER &&
             memmem(user.value.data, user.value.len, role.data, role.len))
             auth_user_import(s->auth, user.key, user.value);
     }
 }
 
-static void store_auth(struct region_state *s, const struct entry *e)
+static void store_auth(struct region_state *s, const struct region_entry *e)
 {
     if (e->space == REGION_ROLE && auth_role_import(s->auth, e->key, e->value))
         reimport_users_of_role(s, e->key);
@@ -169,12 +173,12 @@ static void store_auth(struct region_state *s, const struct entry *e)
         VEC_PUSH(&s->logged_out, s->alloc, arena_copy(&s->out, e->key));
 }
 
-static void store_key(struct region_state *s, uint32_t group, const struct entry *e)
+static void store_key(struct region_state *s, uint32_t group, const struct region_entry *e)
 {
     struct kv_delete_result gone;
     region_begin_txn(s, e->time_ms, e->author);
     if (e->there == THERE_VALUE) {
-        struct kv_stamp stamp = region_entry_make_write_stamp(s, group, e);
+        struct kv_stamp stamp = region_entry_make_kv_stamp(s, group, e);
         struct kv_put put = { .key = e->key, .value = e->value, .type = e->type };
         kv_put_copy(s->kv, &put, e->count, e->version, &stamp);
         return;
@@ -183,15 +187,15 @@ static void store_key(struct region_state *s, uint32_t group, const struct entry
     CHECK(err == ERR_OK);
 }
 
-static void store_part(struct region_state *s, const struct entry *e)
+static void store_part(struct region_state *s, const struct region_entry *e)
 {
     region_begin_txn(s, e->time_ms, e->author);
-    crdt_store_merged_value_of_previous_key(s, crdt_key_from_part_name(e->key));
+    crdt_flush_pending_merge(s, crdt_key_from_part_name(e->key));
 }
 
-void region_entry_store(struct region_state *s, uint32_t group, const struct entry *e)
+void region_entry_store(struct region_state *s, uint32_t group, const struct region_entry *e)
 {
-    if (!e->there && entry_is_marker(e) && revocation_needs_rereplication(s, e->key))
+    if (!e->there && entry_is_marker(e) && revocation_marker_will_be_resent(s, e->key))
         return;
     if (e->space == REGION_KEY)
         store_key(s, group, e);
@@ -202,7 +206,7 @@ void region_entry_store(struct region_state *s, uint32_t group, const struct ent
     if (e->there == THERE_NOTHING || (e->there == THERE_VALUE && e->space == REGION_KEY))
         non_kv_item_remove(s, non_kv_item_find(s, e->space, e->key));
     else
-        non_kv_item_add(s, group, e, region_entry_make_write_stamp(s, group, e));
+        non_kv_item_add(s, group, e, region_entry_make_kv_stamp(s, group, e));
     if (e->there == THERE_DELETED && entry_is_in_vector(e, &s->groups[group].stable))
         s->groups[group].unswept = true;
 }

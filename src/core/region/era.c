@@ -159,8 +159,8 @@ void failover_epoch_bump_after_data_loss(struct region_state *s,
 /* The current range of version numbers (era.h) is unused on both sides of the fork, so `e` can take
  * a number from it. The range is computed from the region table's version, which rose when this
  * region switched to a new writer id. */
-void region_assign_new_version_to_diverged_write(struct region_state *s, struct entry *e,
-                                                 int64_t now_ms)
+void region_renumber_entry_after_fork(struct region_state *s, struct region_entry *e,
+                                      int64_t now_ms)
 {
     const struct regions *r = s->table;
     const struct region_prefix_rule *rule =
@@ -180,7 +180,7 @@ void region_assign_new_version_to_diverged_write(struct region_state *s, struct 
  * force and not all regions have confirmed the move, so the old home's writes can still arrive.
  * Second, this region has discarded writes (`voids`): it was expelled or rolled back, and may have
  * kept acting as the home. */
-bool region_write_may_be_split_brain(const struct region_state *s, const struct entry *e)
+bool region_write_may_be_split_brain(const struct region_state *s, const struct region_entry *e)
 {
     uint8_t bytes[REGION_PREFIX_MAX];
     const struct region_prefix_rule *rule = rule_with_eras(s->table, e->key);
@@ -193,8 +193,7 @@ bool region_write_may_be_split_brain(const struct region_state *s, const struct 
            (forced && forced->mark.number > region_vector_get(&g->stable, forced->mark.origin));
 }
 
-struct saved_failover_epoch failover_epoch_save_for_rule_change(const struct region_state *s,
-                                                                struct arena *arena)
+struct saved_failover_epoch failover_epoch_save(const struct region_state *s, struct arena *arena)
 {
     struct span prefix = state_table(s)->target.prefix;
     if (!s->failover_rules || !prefix.len || !regions_get_key_failover_epoch(s->table, prefix))
@@ -205,19 +204,19 @@ struct saved_failover_epoch failover_epoch_save_for_rule_change(const struct reg
 
 /* Keeps a prefix's version numbers rising after its sharing rule was replaced. The range of version
  * numbers (era.h) depends on how often the prefix's home was taken over, and a new rule resets that
- * count to 0. To restore the count, the region that shares the prefix records `carry.takeovers`
+ * count to 0. To restore the count, the region that shares the prefix records `saved.takeovers`
  * dummy takeovers before its first write. They look like real takeovers, so regions on older
  * releases apply them too. */
-void failover_epoch_restore_saved(struct region_state *s, struct saved_failover_epoch carry,
-                                  int64_t now_ms)
+void failover_epoch_restore(struct region_state *s, struct saved_failover_epoch saved,
+                            int64_t now_ms)
 {
     const struct regions *r = s->table;
     const struct region_prefix_rule *rule =
-        carry.prefix.len ? rule_with_eras(r, carry.prefix) : NULL;
+        saved.prefix.len ? rule_with_eras(r, saved.prefix) : NULL;
     if (!rule || !region_must_send_initial_sync(r, rule) || r->renewing ||
         regions_local_region_is_joining_group(r, rule->group))
         return;
-    for (uint64_t turn = 1; turn <= carry.takeovers; turn++)
+    for (uint64_t turn = 1; turn <= saved.takeovers; turn++)
         write_takeover(s, rule->group, takeover_of(r, rule->prefix, turn, &s->out), now_ms);
     start_eras(s, rule, now_ms);
 }
@@ -242,8 +241,9 @@ static bool note_version(void *context, struct span key, const struct kv_version
  * The range depends on the count of home takeovers, which is lost while a prefix has no home
  * region. So this scans for the highest version, and records dummy takeovers until the range is
  * above it. */
-void failover_epoch_bump_past_key_versions(struct region_state *s,
-                                           const struct region_prefix_rule *rule, int64_t now_ms)
+void failover_epoch_raise_above_existing_versions(struct region_state *s,
+                                                  const struct region_prefix_rule *rule,
+                                                  int64_t now_ms)
 {
     const struct regions *r = s->table;
     struct version_search x = { .prefix = rule->prefix };
@@ -276,6 +276,6 @@ void failover_epoch_bump_for_new_prefixes(struct region_state *s, int64_t now_ms
          * region may still be writing, so treat the takeover as a forced move. */
         if (span_equal(rule->heir, rule->founder))
             start_eras(s, rule, now_ms);
-        failover_epoch_bump_past_key_versions(s, rule, now_ms);
+        failover_epoch_raise_above_existing_versions(s, rule, now_ms);
     }
 }

@@ -124,7 +124,7 @@ void non_kv_item_remove(struct region_state *s, struct non_kv_item *x)
 }
 
 /* Fills in x and appends it to its list as the newest entry. */
-static void append(struct region_state *s, struct non_kv_item *x, const struct entry *e,
+static void append(struct region_state *s, struct non_kv_item *x, const struct region_entry *e,
                    struct kv_stamp stamp)
 {
     const struct span parts[] = { e->key, e->author, e->value };
@@ -141,7 +141,7 @@ static void append(struct region_state *s, struct non_kv_item *x, const struct e
     g->last = x;
 }
 
-bool non_kv_item_update(struct region_state *s, struct non_kv_item *x, const struct entry *e,
+bool non_kv_item_update(struct region_state *s, struct non_kv_item *x, const struct region_entry *e,
                         struct kv_stamp stamp)
 {
     if (!x || x->until || x->held || s->pins.n || x->key_len != e->key.len ||
@@ -152,7 +152,7 @@ bool non_kv_item_update(struct region_state *s, struct non_kv_item *x, const str
     return true;
 }
 
-void non_kv_item_add(struct region_state *s, uint32_t group, const struct entry *e,
+void non_kv_item_add(struct region_state *s, uint32_t group, const struct region_entry *e,
                      struct kv_stamp stamp)
 {
     non_kv_item_remove(s, non_kv_item_find(s, e->space, e->key));
@@ -186,17 +186,17 @@ static void count_as_held(struct region_state *s, struct non_kv_item *x)
     x->held = true;
 }
 
-void non_kv_item_count_if_retained_tombstone(struct region_state *s, struct non_kv_item *x)
+void non_kv_item_update_tombstone_count(struct region_state *s, struct non_kv_item *x)
 {
-    struct entry e = region_entry_from_non_kv_item(s, x);
+    struct region_entry e = region_entry_from_non_kv_item(s, x);
     const struct group *g = &s->groups[x->list == AUTH_LIST ? AUTH_GROUP : x->list];
     if (!x->value_len && !e.fate && entry_is_in_vector(&e, &g->stable))
         count_as_held(s, x);
 }
 
-static void note_forgotten(struct region_state *s, uint32_t group, const struct entry *e)
+static void note_forgotten(struct region_state *s, uint32_t group, const struct region_entry *e)
 {
-    struct row *row = region_find_writer_state(s, group, e->origin);
+    struct writer_state *row = region_find_writer_state(s, group, e->origin);
     if (s->rewind_rules && row && e->number > row->forgotten)
         row->forgotten = e->number;
 }
@@ -221,8 +221,8 @@ static void collect_tombstones(struct region_state *s, const struct group *list,
         bool hidden = x->space & SPACE_HIDDEN;
         if (x->until || (x->value_len && !hidden))
             continue;
-        struct entry e = region_entry_from_non_kv_item(s, x);
-        if (hidden && region_entry_is_unconfirmed_local_write(s, c->group, &e))
+        struct region_entry e = region_entry_from_non_kv_item(s, x);
+        if (hidden && region_entry_is_unacked_local_write(s, c->group, &e))
             continue;
         if (!hidden) {
             if (e.fate || !entry_is_in_vector(&e, &s->groups[c->group].stable))

@@ -192,7 +192,7 @@ static void walk_deletion(struct walk *w, struct secret_version *v, int64_t time
         v->deleted_ms = time_ms;
 }
 
-static void walk_secret(struct walk *w, const struct entry *e)
+static void walk_secret(struct walk *w, const struct region_entry *e)
 {
     struct secret s;
     if (secret_read(e->value, &s) != ERR_OK)
@@ -211,7 +211,7 @@ static void walk_secret(struct walk *w, const struct entry *e)
         secret_write(&s, &w->out);
 }
 
-void secret_entry_advance_update_time(struct entry *e, struct arena *arena)
+void secret_entry_advance_update_time(struct region_entry *e, struct arena *arena)
 {
     struct secret *s = ARENA_NEW(arena, struct secret);
     struct buf b;
@@ -223,7 +223,7 @@ void secret_entry_advance_update_time(struct entry *e, struct arena *arena)
     e->value = arena_take(arena, &b);
 }
 
-uint64_t grant_id_for_secret_settings(const struct entry *e, struct arena *arena)
+uint64_t grant_id_for_secret_settings(const struct region_entry *e, struct arena *arena)
 {
     struct secret *s = ARENA_NEW(arena, struct secret);
     struct buf b;
@@ -246,11 +246,11 @@ static bool has_version(struct secret *s, const struct secret_version *v, int64_
             (secret_deleted(same, time_ms) && secret_deleted(v, time_ms)));
 }
 
-bool secret_entry_is_superset_of(const struct entry *kept, const struct entry *lost,
+bool secret_entry_is_superset_of(const struct region_entry *kept, const struct region_entry *loser,
                                  struct arena *arena)
 {
     struct secret *a = ARENA_NEW(arena, struct secret), *b = ARENA_NEW(arena, struct secret);
-    if (secret_read(kept->value, a) != ERR_OK || secret_read(lost->value, b) != ERR_OK)
+    if (secret_read(kept->value, a) != ERR_OK || secret_read(loser->value, b) != ERR_OK)
         return false;
     for (size_t i = 0; i < b->n; i++)
         if (!has_version(a, &b->versions[i], kept->time_ms))
@@ -265,14 +265,14 @@ static int row_of(uint8_t space, struct span key)
     return space == REGION_KEY ? keys_find_reserved_prefix(key) : -1;
 }
 
-bool grants_are_tracked_for_key(uint8_t space, struct span key)
+bool region_key_can_hold_grants(uint8_t space, struct span key)
 {
     int row = row_of(space, key);
     return space == REGION_USER || space == REGION_ROLE || row == KEYS_ACCOUNT ||
            row == KEYS_APPROLE || row == KEYS_POLICY || row == KEYS_VAULT || row == KEYS_SECRET;
 }
 
-bool region_key_is_auth_identity(uint8_t space, struct span key)
+bool region_key_is_user_role_or_account(uint8_t space, struct span key)
 {
     int row = row_of(space, key);
     return space == REGION_USER || space == REGION_ROLE || row == KEYS_ACCOUNT ||
@@ -284,13 +284,13 @@ bool region_key_is_auth_identity(uint8_t space, struct span key)
 /* Visits the grants in `e`. Returns false if the entry as a whole is revoked and must be deleted.
  * The root user and role are never deleted, because nobody could repair the damage. Secrets are not
  * deleted here either, because versions that a second home region added must survive. */
-static bool walk_entry(struct walk *w, const struct entry *e)
+static bool walk_entry(struct walk *w, const struct region_entry *e)
 {
     int row = row_of(e->space, e->key);
     bool root = entry_is_user_or_role(e) && span_equal(e->key, AUTH_ROOT);
     if (e->there == THERE_VALUE && row == KEYS_TRANSIT)
         return keeps(w, GRANT_EXISTS);
-    if (e->there != THERE_VALUE || !grants_are_tracked_for_key(e->space, e->key))
+    if (e->there != THERE_VALUE || !region_key_can_hold_grants(e->space, e->key))
         return true;
     if (!root && row != KEYS_SECRET && !keeps(w, GRANT_EXISTS))
         return false;
@@ -307,7 +307,8 @@ static bool walk_entry(struct walk *w, const struct entry *e)
     return true;
 }
 
-static void list(const struct entry *e, bool deletions, struct arena *arena, struct grants *out)
+static void list(const struct region_entry *e, bool deletions, struct arena *arena,
+                 struct grants *out)
 {
     struct walk w = { .arena = arena, .found = out, .deletions = deletions };
     *out = (struct grants){ 0 };
@@ -316,7 +317,7 @@ static void list(const struct entry *e, bool deletions, struct arena *arena, str
     buf_close(&w.out);
 }
 
-bool grants_remove_revoked(struct entry *e, const struct map *revoked, bool deletions,
+bool grants_remove_revoked(struct region_entry *e, const struct map *revoked, bool deletions,
                            struct arena *arena)
 {
     struct walk w = { .arena = arena, .revoked = revoked, .deletions = deletions };
@@ -346,7 +347,8 @@ static void index_ids(struct map *out, const uint64_t *ids, size_t n, struct are
         map_set(out, ids[i], no_replacement);
 }
 
-bool region_entry_has_grant(const struct entry *e, uint64_t id, bool deletions, struct alloc *alloc)
+bool region_entry_has_grant(const struct region_entry *e, uint64_t grant_id, bool deletions,
+                            struct alloc *alloc)
 {
     struct arena arena;
     struct grants all;
@@ -354,19 +356,20 @@ bool region_entry_has_grant(const struct entry *e, uint64_t id, bool deletions, 
     arena_open_small(&arena, alloc);
     list(e, deletions, &arena, &all);
     for (size_t i = 0; i < all.ids.n; i++)
-        found = found || all.ids.items[i] == id;
+        found = found || all.ids.items[i] == grant_id;
     grants_close(&all, &arena);
     arena_close(&arena);
     return found;
 }
 
-void grants_for_each_change(const struct entry *before, const struct entry *after, bool deletions,
-                            struct arena *arena, grant_change *changed, void *context)
+void grants_for_each_change(const struct region_entry *before, const struct region_entry *after,
+                            bool deletions, struct arena *arena, grant_change *changed,
+                            void *context)
 {
     struct grants was, is;
     struct map old, kept, destroyed;
     bool exists = after->there == THERE_VALUE;
-    struct entry earlier = *before;
+    struct region_entry earlier = *before;
     /* Use the same timestamp for the old and the new entry. Otherwise a secret's version that
      * merely expired in between would look as if the write had revoked it. */
     earlier.time_ms = after->time_ms;
@@ -397,7 +400,7 @@ void grants_for_each_change(const struct entry *before, const struct entry *afte
     grants_close(&is, arena);
 }
 
-bool region_entry_grants_any_access(const struct entry *e, struct arena *arena)
+bool region_entry_grants_any_access(const struct region_entry *e, struct arena *arena)
 {
     struct grants all;
     list(e, false, arena, &all);
@@ -436,8 +439,8 @@ static void find_removal(const struct kv *kv, struct span key, const struct kv_v
         out[0] = out[1] = NULL;
 }
 
-bool region_conflict_postdates_secret_removal(const struct region_state *s,
-                                              const struct region_conflict *c, int64_t revision)
+bool region_conflict_is_for_deleted_secret(const struct region_state *s,
+                                           const struct region_conflict *c, int64_t revision)
 {
     const struct kv_version *removal[2];
     if (!winning_secret_was_removed(s, c, revision))
@@ -451,12 +454,12 @@ bool region_conflict_postdates_secret_removal(const struct region_state *s,
 
 /* Erases from the secret `e` the versions that are destroyed in `other`, another value of the same
  * secret. If `all` is set, erases every version that `other` lists, destroyed or not. */
-static void erase_versions(struct entry *e, struct span other, bool all, struct arena *arena)
+static void erase_versions(struct region_entry *e, struct span other, bool all, struct arena *arena)
 {
     struct grants found;
     struct map ids;
-    list(&(struct entry){ .key = e->key, .there = THERE_VALUE, .value = other }, false, arena,
-         &found);
+    list(&(struct region_entry){ .key = e->key, .there = THERE_VALUE, .value = other }, false,
+         arena, &found);
     for (size_t i = 0; all && i < found.ids.n; i++)
         VEC_PUSH(&found.destroyed, arena->alloc, found.ids.items[i]);
     index_ids(&ids, found.destroyed.items, found.destroyed.n, arena);
@@ -469,7 +472,7 @@ struct span region_conflict_value_to_restore(const struct region_state *s,
                                              const struct region_conflict *c, int64_t revision,
                                              struct arena *arena)
 {
-    struct entry e = { .key = c->key, .there = THERE_VALUE, .value = c->value };
+    struct region_entry e = { .key = c->key, .there = THERE_VALUE, .value = c->value };
     const struct kv_version *now = s ? kv_get(s->kv, c->key, 0) : NULL, *removal[2];
     if (now)
         erase_versions(&e, kv_value(now), false, arena);
@@ -480,7 +483,7 @@ struct span region_conflict_value_to_restore(const struct region_state *s,
      * covers all its versions. Otherwise it covers only the versions that the removed secret
      * had. */
     find_removal(s->kv, c->key, removal);
-    if (c->recorded_ms && !region_conflict_postdates_secret_removal(s, c, revision))
+    if (c->recorded_ms && !region_conflict_is_for_deleted_secret(s, c, revision))
         erase_versions(&e, c->value, true, arena);
     else if (removal[1])
         erase_versions(&e, kv_value(removal[1]), true, arena);
@@ -495,7 +498,7 @@ bool region_conflict_restore_may_undo_revocation(const struct region_conflict *c
     int row = row_of(c->space, c->key);
     if (c->lost.deleted || row < 0)
         return false;
-    if (region_key_is_auth_identity(c->space, c->key) || row == KEYS_POLICY ||
+    if (region_key_is_user_role_or_account(c->space, c->key) || row == KEYS_POLICY ||
         span_is(c->why, "revoked") || span_starts(c->key, SPAN("confman/vault/data/")) ||
         span_starts(c->key, SPAN(SECRET_TRANSIT "~auth:")))
         return true;

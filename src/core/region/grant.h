@@ -23,36 +23,37 @@ enum {
 };
 
 /* False if this kind of entry never has grants. */
-bool grants_are_tracked_for_key(uint8_t space, struct span key);
+bool region_key_can_hold_grants(uint8_t space, struct span key);
 /* True for users, roles, service accounts and the records of Vault auth methods. */
-bool region_key_is_auth_identity(uint8_t space, struct span key);
+bool region_key_is_user_role_or_account(uint8_t space, struct span key);
 uint64_t grant_id_for_role(struct span role); /* Returns the grant id for membership in the role. */
 /* Returns the grant id that stands for the settings of the secret `e`. Removing a secret revokes
  * this grant as well as the secret's versions. The id is a hash of the settings, so settings that a
  * second home region changed concurrently are not revoked. */
-uint64_t grant_id_for_secret_settings(const struct entry *e, struct arena *arena);
+uint64_t grant_id_for_secret_settings(const struct region_entry *e, struct arena *arena);
 
-bool region_entry_has_grant(const struct entry *e, uint64_t id, bool deletions,
+bool region_entry_has_grant(const struct region_entry *e, uint64_t grant_id, bool deletions,
                             struct alloc *alloc);
 /* true if e has any grant */
-bool region_entry_grants_any_access(const struct entry *e, struct arena *arena);
+bool region_entry_grants_any_access(const struct region_entry *e, struct arena *arena);
 
 /* Reports each grant that a write has revoked or added. `replacement` is the new hash if the grant
  * is a revoked password. */
 typedef void grant_change(void *context, uint64_t id, bool revoked, struct span replacement);
-void grants_for_each_change(const struct entry *before, const struct entry *after, bool deletions,
-                            struct arena *arena, grant_change *changed, void *context);
+void grants_for_each_change(const struct region_entry *before, const struct region_entry *after,
+                            bool deletions, struct arena *arena, grant_change *changed,
+                            void *context);
 
 /* Removes from e the grants whose ids are keys of `revoked`, and returns true if any was removed.
  * Each map value points to a span. For a revoked password, the span is the new password's hash. */
-bool grants_remove_revoked(struct entry *e, const struct map *revoked, bool deletions,
+bool grants_remove_revoked(struct region_entry *e, const struct map *revoked, bool deletions,
                            struct arena *arena);
 
 /* Raises the update time of the secret `e` to e->time_ms. Call it after grants_remove_revoked has
  * soft-deleted versions. They then count as deleted even on a member whose clock has not reached
  * their deletion time (see secret_deleted). */
-void secret_entry_advance_update_time(struct entry *e, struct arena *arena);
+void secret_entry_advance_update_time(struct region_entry *e, struct arena *arena);
 
-/* True if the secret `kept` has the settings and versions of `lost`, each in the same state. */
-bool secret_entry_is_superset_of(const struct entry *kept, const struct entry *lost,
+/* True if the secret `kept` has the settings and versions of `loser`, each in the same state. */
+bool secret_entry_is_superset_of(const struct region_entry *kept, const struct region_entry *loser,
                                  struct arena *arena);

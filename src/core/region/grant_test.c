@@ -4,11 +4,11 @@
 
 #define LOGIN SPAN("confman/vault/role/m/u")
 
-static struct entry entry_of(struct span key, const char *value)
+static struct region_entry entry_of(struct span key, const char *value)
 {
-    return (struct entry){ .key = key,
-                           .there = value ? THERE_VALUE : THERE_DELETED,
-                           .value = value ? span_text(value) : SPAN_NONE };
+    return (struct region_entry){ .key = key,
+                                  .there = value ? THERE_VALUE : THERE_DELETED,
+                                  .value = value ? span_text(value) : SPAN_NONE };
 }
 
 struct revoked {
@@ -33,7 +33,8 @@ static bool merges(struct span key, const char *before, const char *after, const
     static struct alloc heap;
     struct arena arena;
     struct revoked r = { .arena = &arena };
-    struct entry was = entry_of(key, before), is = entry_of(key, after), e = entry_of(key, other);
+    struct region_entry was = entry_of(key, before), is = entry_of(key, after),
+                        e = entry_of(key, other);
     alloc_heap(&heap);
     jsonr_use(&heap);
     arena_open(&arena, &heap);

@@ -7,84 +7,87 @@
  * item is ignored once the key is written again, and can be dropped at any later time. */
 #include "core/region/state_int.h"
 
-static struct non_kv_item *find_item(const struct region_state *s, const struct entry *e)
+static struct non_kv_item *find_item(const struct region_state *s, const struct region_entry *e)
 {
     return non_kv_item_find(s, e->space | SPACE_HIDDEN, e->key);
 }
 
 /* Returns the saved, encoded entry that `here` overwrote, or an empty span. */
-static struct span hidden_by(const struct region_state *s, const struct entry *here)
+static struct span hidden_by(const struct region_state *s, const struct region_entry *here)
 {
     const struct non_kv_item *x = find_item(s, here);
     if (!x)
         return SPAN_NONE;
-    struct entry item = region_entry_from_non_kv_item(s, x);
+    struct region_entry item = region_entry_from_non_kv_item(s, x);
     bool same = item.hlc == here->hlc && item.origin == here->origin && item.number == here->number;
     return same ? item.value : SPAN_NONE;
 }
 
-static void store(struct region_state *s, uint32_t group, const struct entry *hider,
+static void store(struct region_state *s, uint32_t group, const struct region_entry *hider,
                   struct span encoded)
 {
-    struct entry item = { .space = hider->space | SPACE_HIDDEN,
-                          .key = hider->key,
-                          .value = encoded };
+    struct region_entry item = { .space = hider->space | SPACE_HIDDEN,
+                                 .key = hider->key,
+                                 .value = encoded };
     if (encoded.len)
-        non_kv_item_add(s, group, &item, region_entry_make_write_stamp(s, group, hider));
+        non_kv_item_add(s, group, &item, region_entry_make_kv_stamp(s, group, hider));
 }
 
-static struct span encode(struct region_state *s, const struct entry *e)
+static struct span encode(struct region_state *s, const struct region_entry *e)
 {
     buf_reset(&s->scratch);
     region_entry_encode(e, &s->scratch);
     return buf_all(&s->scratch);
 }
 
-void anti_entropy_save_local_entry_for_abort(struct region_state *s, uint32_t group,
-                                             const struct entry *here, const struct entry *theirs)
+void anti_entropy_save_undo_entry(struct region_state *s, uint32_t group,
+                                  const struct region_entry *local,
+                                  const struct region_entry *remote)
 {
     const struct region_vector *applied = &s->groups[group].applied;
-    if (!s->recovery_rules || !theirs->there || entry_is_in_vector(theirs, applied))
+    if (!s->recovery_rules || !remote->there || entry_is_in_vector(remote, applied))
         return;
-    bool certain = entry_is_valid(here) && entry_is_in_vector(here, applied);
-    store(s, group, theirs, certain ? encode(s, here) : hidden_by(s, here));
+    bool certain = entry_is_valid(local) && entry_is_in_vector(local, applied);
+    store(s, group, remote, certain ? encode(s, local) : hidden_by(s, local));
 }
 
-static void store_if_newer(struct region_state *s, uint32_t group, const struct entry *here,
-                           const struct entry *loser)
+static void store_if_newer(struct region_state *s, uint32_t group, const struct region_entry *here,
+                           const struct region_entry *loser)
 {
-    struct entry kept;
+    struct region_entry kept;
     if (!region_find_overwritten_entry(s, here, &kept) || region_entry_compare(s, loser, &kept) > 0)
         store(s, group, here, encode(s, loser));
 }
 
-void anti_entropy_save_losing_write_for_abort(struct region_state *s, uint32_t group,
-                                              const struct entry *here, const struct entry *loser)
+void anti_entropy_update_undo_entry(struct region_state *s, uint32_t group,
+                                    const struct region_entry *local,
+                                    const struct region_entry *loser)
 {
-    if (s->recovery_rules && !entry_is_in_vector(here, &s->groups[group].applied))
-        store_if_newer(s, group, here, loser);
-    region_save_loser_for_clock_correction(s, group, here, loser);
+    if (s->recovery_rules && !entry_is_in_vector(local, &s->groups[group].applied))
+        store_if_newer(s, group, local, loser);
+    clock_correction_save_losing_write(s, group, local, loser);
 }
 
-bool region_entry_is_unconfirmed_local_write(const struct region_state *s, uint32_t group,
-                                             const struct entry *e)
+bool region_entry_is_unacked_local_write(const struct region_state *s, uint32_t group,
+                                         const struct region_entry *e)
 {
     return s->clock_rules && e->origin == s->table->origin &&
            !entry_is_in_vector(e, &s->groups[group].stable);
 }
 
-void region_save_loser_for_clock_correction(struct region_state *s, uint32_t group,
-                                            const struct entry *here, const struct entry *loser)
+void clock_correction_save_losing_write(struct region_state *s, uint32_t group,
+                                        const struct region_entry *local,
+                                        const struct region_entry *loser)
 {
-    if (region_entry_is_unconfirmed_local_write(s, group, here) &&
-        region_entry_home_move_count(s, loser) == region_entry_home_move_count(s, here))
-        store_if_newer(s, group, here, loser);
+    if (region_entry_is_unacked_local_write(s, group, local) &&
+        region_entry_home_generation(s, loser) == region_entry_home_generation(s, local))
+        store_if_newer(s, group, local, loser);
 }
 
-bool region_find_overwritten_entry(const struct region_state *s, const struct entry *here,
-                                   struct entry *out)
+bool region_find_overwritten_entry(const struct region_state *s, const struct region_entry *local,
+                                   struct region_entry *out)
 {
-    struct decoder in = { .rest = hidden_by(s, here) };
+    struct decoder in = { .rest = hidden_by(s, local) };
     region_entry_decode(&in, out);
     return decoder_consumed_all_input(&in) &&
            entry_is_in_vector(out, region_applied_version_vector(s, region_entry_group_id(s, out)));

@@ -20,7 +20,7 @@ void replication_positions_encode(const struct region_state *s, uint32_t group, 
     region_vector_encode(&g->stable, out);
     buf_varint(out, g->rows.n);
     for (size_t i = 0; i < g->rows.n; i++) {
-        const struct row *row = &s->rows.items[g->rows.items[i]];
+        const struct writer_state *row = &s->rows.items[g->rows.items[i]];
         bool ahead = row->ahead.number > region_vector_get(&g->applied, row->origin);
         buf_u64(out, row->origin);
         buf_u64(out, row->chain);
@@ -79,12 +79,12 @@ static bool heads_acceptable(const struct region_state *s, uint32_t group,
 
 /* True if an anti-entropy run is unfinished in some group, or discarded writes have not been
  * replaced yet. Old versions in the store may then be needed to undo writes
- * (anti_entropy_find_overwritten_value). */
+ * (anti_entropy_find_undo_entry). */
 static bool has_unsettled_group(const struct region_state *s)
 {
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
         const struct group *g = &s->groups[group];
-        if ((g->comparison || g->voids || region_data_is_ahead_of_version_vector(s, group)) &&
+        if ((g->comparison || g->voids || region_has_partial_anti_entropy_data(s, group)) &&
             region_self_is_in_replication_group(s, group))
             return true;
     }
@@ -147,7 +147,7 @@ enum err anti_entropy_finish_merge(struct region_state *s, const struct region_c
         !heads_acceptable(s, c->group, &heads))
         return ERR_REGION_PENDING;
     for (const struct head *h = heads.items; h < heads.items + heads.n; h++) {
-        struct row *row = region_find_writer_state(s, c->group, h->origin);
+        struct writer_state *row = region_find_writer_state(s, c->group, h->origin);
         if (!row || h->applied.number < region_vector_get(&g->applied, h->origin))
             continue;
         region_vector_set(&g->applied, s->alloc, h->origin, h->applied.number);
@@ -167,21 +167,22 @@ enum err anti_entropy_finish_merge(struct region_state *s, const struct region_c
 
 /* ---- entries ---- */
 
-/* True if anti-entropy must replace our entry `here` with the source region's entry. That is the
- * case if `here` was discarded after a fork, or was written as a local key before this region knew
+/* True if anti-entropy must replace our entry `local` with the source region's entry. That is the
+ * case if `local` was discarded after a fork, or was written as a local key before this region knew
  * that its prefix is shared. */
 bool anti_entropy_must_discard_entry(const struct region_state *s, uint32_t group,
-                                     const struct entry *here)
+                                     const struct region_entry *local)
 {
-    if (here->fate != FATE_UNSTAMPED)
-        return here->fate != FATE_VALID;
-    return !keys_is_reserved(here->key) && regions_local_region_is_joining_group(s->table, group) &&
-           region_is_initial_sync_done(s->table, region_entry_find_prefix_rule(s, here));
+    if (local->fate != FATE_UNSTAMPED)
+        return local->fate != FATE_VALID;
+    return !keys_is_reserved(local->key) &&
+           regions_local_region_is_joining_group(s->table, group) &&
+           region_is_initial_sync_done(s->table, region_entry_find_prefix_rule(s, local));
 }
 
 /* Finds the newest valid value before the revision. Fails if a deletion lies in between. */
 static bool valid_before(const struct region_state *s, struct span key, int64_t revision,
-                         struct entry *out)
+                         struct region_entry *out)
 {
     const struct kv_version *v;
     while (revision > 1 && kv_versions(s->kv, key, revision - 1, &v, 1) && !v->tombstone) {
@@ -193,54 +194,54 @@ static bool valid_before(const struct region_state *s, struct span key, int64_t 
     return false;
 }
 
-/* Looks for the value that `here` overwrote, first among the entries saved by hidden.c and then in
+/* Looks for the value that `local` overwrote, first among the entries saved by hidden.c and then in
  * the key's history in the store.
  *
- * The history is valid only if its newest version is `here`, so their times and authors are
+ * The history is valid only if its newest version is `local`, so their times and authors are
  * compared. They can differ because deleting an already deleted key stores no version.
  *
  * Older deletions in the history do not say which record wrote them, so they are assumed not to
  * have been discarded. */
-bool anti_entropy_find_overwritten_value(const struct region_state *s, const struct entry *here,
-                                         struct entry *out)
+bool anti_entropy_find_undo_entry(const struct region_state *s, const struct region_entry *local,
+                                  struct region_entry *out)
 {
     const struct kv_version *v;
-    if (here->fate != FATE_REVIEW || writer_ids_are_of_same_region(here->origin, s->table->origin))
+    if (local->fate != FATE_REVIEW ||
+        writer_ids_are_of_same_region(local->origin, s->table->origin))
         return false;
-    if (region_find_overwritten_entry(s, here, out))
+    if (region_find_overwritten_entry(s, local, out))
         return true;
-    if (here->space != REGION_KEY || !kv_versions(s->kv, here->key, 0, &v, 1))
+    if (local->space != REGION_KEY || !kv_versions(s->kv, local->key, 0, &v, 1))
         return false;
-    struct entry newest = region_entry_from_kv_version(s, v);
-    return newest.time_ms == here->time_ms && span_equal(newest.author, here->author) &&
-           valid_before(s, here->key, v->mod_revision, out);
+    struct region_entry newest = region_entry_from_kv_version(s, v);
+    return newest.time_ms == local->time_ms && span_equal(newest.author, local->author) &&
+           valid_before(s, local->key, v->mod_revision, out);
 }
 
-static void replace(struct region_state *s, uint32_t group, const struct entry *here,
-                    const struct entry *theirs, bool conflict)
+static void replace(struct region_state *s, uint32_t group, const struct region_entry *here,
+                    const struct region_entry *theirs, bool conflict)
 {
     /* An entry that was replicated under the prefix's previous sharing rule can be replaced without
      * a conflict. All regions had it when the rule changed, so the source's entry is the same or
      * newer. */
-    bool superseded = theirs->there && region_entry_synced_under_old_prefix_rule(s, here);
-    anti_entropy_save_local_entry_for_abort(s, group, here, theirs);
+    bool superseded = theirs->there && region_entry_replicated_under_old_rule(s, here);
+    anti_entropy_save_undo_entry(s, group, here, theirs);
     region_entry_store(s, group, theirs);
-    if (conflict ||
-        (s->table->restore_rules && region_copied_entry_is_older_than_local(s, theirs, here)) ||
+    if (conflict || (s->table->restore_rules && region_resent_entry_is_stale(s, theirs, here)) ||
         (here->fate > FATE_DROP && !superseded && anti_entropy_must_discard_entry(s, group, here)))
         conflict_add(s, group, here, theirs, NULL);
     else
-        keyring_save_conflict_if_keys_destroyed(s, here, theirs);
+        keyring_back_up_before_key_deletion(s, here, theirs);
 }
 
-static void merge(struct region_state *s, uint32_t group, const struct entry *theirs,
+static void merge(struct region_state *s, uint32_t group, const struct region_entry *theirs,
                   bool never_had)
 {
     const struct group *g = &s->groups[group];
-    struct entry here = region_entry_find(s, theirs->space, theirs->key);
+    struct region_entry here = region_entry_find(s, theirs->space, theirs->key);
     bool known_here = entry_is_in_vector(theirs, &g->applied);
     bool known_there = entry_is_in_vector(&here, &g->theirs);
-    if (denylist_must_keep_local_entry(s, &here, theirs))
+    if (denylist_local_entry_is_stricter(s, &here, theirs))
         return;
     if (!theirs->there) {
         if (here.fate ? anti_entropy_must_discard_entry(s, group, &here)
@@ -262,7 +263,7 @@ static void merge(struct region_state *s, uint32_t group, const struct entry *th
         if (order > 0) {
             replace(s, group, &here, theirs, !known_there);
         } else if (order < 0 && !known_here && !theirs->past) {
-            region_save_loser_for_clock_correction(s, group, &here, theirs);
+            clock_correction_save_losing_write(s, group, &here, theirs);
             conflict_add(s, group, theirs, &here, NULL);
         }
     }
@@ -270,11 +271,12 @@ static void merge(struct region_state *s, uint32_t group, const struct entry *th
 
 /* Replaces an outdated value that was restored from a backup, without storing a conflict. Returns
  * false if the key has no such value. */
-static bool replace_outdated(struct region_state *s, uint32_t group, const struct entry *theirs)
+static bool replace_outdated(struct region_state *s, uint32_t group,
+                             const struct region_entry *theirs)
 {
-    struct entry here = region_entry_find(s, theirs->space, theirs->key);
-    if (!(region_key_was_local_before_sharing(s, &here) ||
-          region_entry_was_copied_by_its_writer(s, &here)) ||
+    struct region_entry here = region_entry_find(s, theirs->space, theirs->key);
+    if (!(region_entry_predates_replication(s, &here) ||
+          region_entry_was_resent_after_rule_change(s, &here)) ||
         !anti_entropy_must_discard_entry(s, group, &here))
         return false;
     region_entry_store(s, group, theirs);
@@ -282,7 +284,7 @@ static bool replace_outdated(struct region_state *s, uint32_t group, const struc
 }
 
 static bool read_entry(const struct region_state *s, const struct region_command *c,
-                       struct entry *e)
+                       struct region_entry *e)
 {
     struct decoder in = { .rest = c->bytes };
     region_entry_decode(&in, e);
@@ -295,7 +297,7 @@ static bool read_entry(const struct region_state *s, const struct region_command
 enum err anti_entropy_merge_entry(struct region_state *s, const struct region_command *c)
 {
     struct group *g = &s->groups[c->group];
-    struct entry e;
+    struct region_entry e;
     if (!c->chain || c->chain != g->comparison || s->table->renewing)
         return ERR_REGION_PENDING;
     if (!read_entry(s, c, &e))
@@ -312,31 +314,32 @@ enum err anti_entropy_merge_entry(struct region_state *s, const struct region_co
 
 /* ---- repair ---- */
 
-/* True if a repair should replace our entry with the source region's entry `theirs`.
+/* True if a repair should replace our entry with the source region's entry `remote`.
  *
- * If we have applied the record that wrote `theirs`, our entry should be at least as new, so an
+ * If we have applied the record that wrote `remote`, our entry should be at least as new, so an
  * older or missing entry means corruption. A later deletion cannot explain a missing entry, because
  * we have dropped no tombstones since the source took its snapshot. If the timestamps are equal but
  * the values differ, the greater value wins in all regions and the other becomes a conflict. */
-bool anti_entropy_entry_needs_repair(const struct region_state *s, const struct entry *theirs)
+bool anti_entropy_entry_needs_repair(const struct region_state *s,
+                                     const struct region_entry *remote)
 {
-    struct entry here = region_entry_find(s, theirs->space, theirs->key);
-    if (!theirs->there || !entry_is_in_vector(theirs, region_applied_version_vector(
-                                                          s, region_entry_group_id(s, theirs))))
+    struct region_entry here = region_entry_find(s, remote->space, remote->key);
+    if (!remote->there || !entry_is_in_vector(remote, region_applied_version_vector(
+                                                          s, region_entry_group_id(s, remote))))
         return false;
     if (!entry_is_valid(&here))
-        return theirs->there == THERE_VALUE;
-    int order = region_entry_compare(s, theirs, &here);
+        return remote->there == THERE_VALUE;
+    int order = region_entry_compare(s, remote, &here);
     if (!order)
-        order = span_compare(theirs->value, here.value);
-    if (order || !s->recovery_rules || theirs->there != THERE_VALUE)
+        order = span_compare(remote->value, here.value);
+    if (order || !s->recovery_rules || remote->there != THERE_VALUE)
         return order > 0;
-    return theirs->type != here.type ? theirs->type > here.type : theirs->version > here.version;
+    return remote->type != here.type ? remote->type > here.type : remote->version > here.version;
 }
 
 enum err anti_entropy_apply_repair_command(struct region_state *s, const struct region_command *c)
 {
-    struct entry theirs;
+    struct region_entry theirs;
     int asker = c->flag ? region_find_index_by_name(state_table(s), c->bytes) : -1;
     if (asker >= 0)
         s->repairs_asked |= UINT32_C(1) << asker;
@@ -346,7 +349,7 @@ enum err anti_entropy_apply_repair_command(struct region_state *s, const struct 
         return ERR_CORRUPT;
     if (!anti_entropy_entry_needs_repair(s, &theirs))
         return ERR_OK;
-    struct entry here = region_entry_find(s, theirs.space, theirs.key);
+    struct region_entry here = region_entry_find(s, theirs.space, theirs.key);
     region_entry_store(s, c->group, &theirs);
     if (here.there)
         conflict_add(s, c->group, &here, &theirs, "repair");

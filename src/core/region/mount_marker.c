@@ -19,7 +19,7 @@ static bool contains(struct span text, struct span part)
     return text.len && memmem(text.data, text.len, part.data, part.len);
 }
 
-struct span mount_revocation_marker_key(const struct region_state *s, const struct entry *e,
+struct span mount_revocation_marker_key(const struct region_state *s, const struct region_entry *e,
                                         struct arena *arena)
 {
     if (!s->era_rules || e->space != REGION_KEY || !span_starts(e->key, SPAN(MOUNT_RECORDS)))
@@ -28,7 +28,7 @@ struct span mount_revocation_marker_key(const struct region_state *s, const stru
     return uuid.len ? ARENA_JOIN(arena, SPAN(MOUNT_MARKERS), uuid) : SPAN_NONE;
 }
 
-bool mount_write_is_remount(const struct entry *before, const struct entry *after)
+bool mount_write_is_remount(const struct region_entry *before, const struct region_entry *after)
 {
     return before->there != THERE_VALUE && contains(after->value, SPAN("\"moved_from\":"));
 }
@@ -49,14 +49,14 @@ static bool visit_record(void *context, struct span key, const struct kv_version
     return true;
 }
 
-void mount_list_keys_for_revocation(const struct region_state *s, struct span key,
-                                    struct arena *arena, struct revocation_children *out)
+void mount_list_keys_for_marker(const struct region_state *s, struct span marker_key,
+                                struct arena *arena, struct revocation_children *out)
 {
-    struct search x = { span_from(key, strlen(MOUNT_MARKERS)), arena, out };
+    struct search x = { span_from(marker_key, strlen(MOUNT_MARKERS)), arena, out };
     kv_scan(s->kv, SPAN(MOUNT_RECORDS), 0, visit_record, &x);
 }
 
-struct entry mount_get_default_auth_method_record(const struct region_state *s, struct span key,
+struct region_entry mount_get_builtin_auth_record(const struct region_state *s, struct span key,
                                                   struct arena *arena)
 {
     for (size_t i = 0; i < sizeof(built_in) / sizeof(*built_in); i++) {
@@ -65,8 +65,8 @@ struct entry mount_get_default_auth_method_record(const struct region_state *s, 
         const char *path = arena_format(arena, "auth/%s", built_in[i].type);
         const char *store = arena_format(arena, "auth:%s", built_in[i].type);
         struct mount_table mounts = mount_table_read_stored_mounts(s->kv, arena);
-        struct entry e = { .key = arena_format_span(arena, MOUNT_RECORDS "%s/", path),
-                           .there = THERE_VALUE };
+        struct region_entry e = { .key = arena_format_span(arena, MOUNT_RECORDS "%s/", path),
+                                  .there = THERE_VALUE };
         if (region_entry_find(s, REGION_KEY, e.key).there ||
             mount_find_overlapping(&mounts, path) ||
             mount_table_overrides_built_in_mount(&mounts, s->kv, path, store, arena))
@@ -76,5 +76,5 @@ struct entry mount_get_default_auth_method_record(const struct region_state *s, 
             built_in[i].type, store, built_in[i].description, built_in[i].uuid);
         return e;
     }
-    return (struct entry){ 0 };
+    return (struct region_entry){ 0 };
 }

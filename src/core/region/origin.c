@@ -15,7 +15,7 @@ static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin,
     struct group *g = &s->groups[group];
     uint32_t old = region_find_or_add_writer_state(s, group, origin);
     size_t kept = 0;
-    for (struct row *row = s->rows.items; row < s->rows.items + s->rows.n; row++)
+    for (struct writer_state *row = s->rows.items; row < s->rows.items + s->rows.n; row++)
         if (row->group == group && row->origin == origin && (!row->fate || row->cut > to.number)) {
             row->cut = to.number;
             row->fate = (uint8_t)fate;
@@ -29,7 +29,7 @@ static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin,
     s->rows.items[index].chain = to.chain;
     s->rows.items[index].forgotten = forgotten < to.number ? forgotten : to.number;
     region_vector_close(&s->rows.items[old].seen, s->alloc);
-    region_drop_local_record_hashes(s, &s->rows.items[old], UINT64_MAX);
+    region_drop_chain_hashes(s, &s->rows.items[old], UINT64_MAX);
     region_vector_set(&g->applied, s->alloc, origin, to.number);
     if (region_vector_get(&g->stable, origin) > to.number)
         region_vector_set(&g->stable, s->alloc, origin, to.number);
@@ -111,7 +111,7 @@ static bool ends_differently(const struct region_state *s, const struct region_r
            region_vector_get(&s->groups[e->group].stable, e->origin) < e->last;
 }
 
-static void reconcile_row_with_table(struct region_state *s, struct row row,
+static void reconcile_row_with_table(struct region_state *s, struct writer_state row,
                                      struct state_before_table_change before)
 {
     const struct region_table *t = state_table(s);
@@ -153,7 +153,7 @@ void writer_id_on_region_table_change(struct region_state *s,
     /* Rows marked FATE_REISSUE hold discarded writes that this region was going to replicate again.
      * If the new table has cancelled that by retiring our writer id, report the remaining writes as
      * conflicts instead. */
-    for (struct row *row = s->rows.items; row < s->rows.items + s->rows.n; row++)
+    for (struct writer_state *row = s->rows.items; row < s->rows.items + s->rows.n; row++)
         if (row->fate == FATE_REISSUE && !s->table->reissuing) {
             row->fate = FATE_REVIEW;
             s->groups[row->group].voids = true;
@@ -177,7 +177,7 @@ void region_on_history_diverged(struct region_state *s, const struct region_comm
     /* Our records from this retired writer id differ from the history that the regions agreed on,
      * and nobody noticed when the id was retired. Discard all of them. */
     if (region_find_retired_writer_id(state_table(s), c->group, c->origin) &&
-        c->chain == region_get_hash_of_applied_records(s, c->group, c->origin) &&
+        c->chain == region_get_applied_chain_hash(s, c->group, c->origin) &&
         s->rows.n < ROWS_MAX / 2)
         rewind_to(s, c->group, c->origin, (struct history_position){ 0 }, FATE_REVIEW);
 }
@@ -185,9 +185,10 @@ void region_on_history_diverged(struct region_state *s, const struct region_comm
 /* ---- the new origin ---- */
 
 void writer_id_encode_final_positions(const struct region_state *s,
-                                      const struct writer_final_position *endings, struct buf *out)
+                                      const struct writer_final_position *positions,
+                                      struct buf *out)
 {
-    for (const struct writer_final_position *e = endings + 1; e <= endings + REGION_GROUPS_MAX;
+    for (const struct writer_final_position *e = positions + 1; e <= positions + REGION_GROUPS_MAX;
          e++) {
         buf_varint(out, e->last.number);
         buf_u64(out, e->last.chain);
@@ -196,7 +197,7 @@ void writer_id_encode_final_positions(const struct region_state *s,
         buf_varint(out, e->rewinds);
     }
     for (uint32_t group = 1; s->recovery_rules && group <= REGION_GROUPS_MAX; group++)
-        buf_varint(out, endings[group].uncertain);
+        buf_varint(out, positions[group].uncertain);
 }
 
 static bool endings_read(struct span bytes, struct writer_final_position *endings)
@@ -222,7 +223,7 @@ static bool endings_read(struct span bytes, struct writer_final_position *ending
 static void review_uncertain_records(struct region_state *s, uint64_t origin,
                                      const struct writer_final_position *endings)
 {
-    for (struct row *row = s->rows.items; row < s->rows.items + s->rows.n; row++)
+    for (struct writer_state *row = s->rows.items; row < s->rows.items + s->rows.n; row++)
         if (row->origin == origin && row->fate == FATE_REISSUE && endings[row->group].uncertain) {
             region_vector_set(&row->seen, s->alloc, origin, endings[row->group].uncertain);
             s->groups[row->group].voids = true;
@@ -246,7 +247,7 @@ static struct first_record first_record(struct region_state *s, uint32_t group,
     struct region_held *held = ARENA_ARRAY(arena, struct region_held, r->turns.n);
     size_t n = 0;
     for (size_t i = 0; i < r->turns.n; i++) {
-        const struct turn *t = &r->turns.items[i];
+        const struct home_generation *t = &r->turns.items[i];
         if (t->origin == r->origin &&
             region_home_entry_is_in_group(r, &r->homes.items[t->home], group))
             held[n++] = (struct region_held){ home_prefix(&r->homes.items[t->home]), t->turn };
@@ -367,7 +368,7 @@ void region_purge_shared_keys(struct region_state *s, int64_t now_ms, struct are
         s->groups[t->rules[i].group].voids = true;
     }
     for (size_t i = 0; i < p.n; i++)
-        region_entry_store(s, 0, &(struct entry){ .key = p.keys[i], .time_ms = now_ms });
+        region_entry_store(s, 0, &(struct region_entry){ .key = p.keys[i], .time_ms = now_ms });
     if (p.n == PURGE_MAX)
         return;
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {

@@ -90,8 +90,8 @@ static struct span roles_of(struct span store, struct arena *arena)
                                             : ARENA_JOIN(arena, SPAN(DATA), store, SPAN("/role/"));
 }
 
-size_t revocation_find_parent_objects(const struct entry *e, struct arena *arena,
-                                      struct revocation_parent out[PARENTS_MAX])
+size_t revocation_find_owning_mount_or_approle(const struct region_entry *e, struct arena *arena,
+                                               struct revocation_parent out[PARENTS_MAX])
 {
     struct span store = e->space == REGION_KEY ? store_of(e->key, e->value, arena) : SPAN_NONE;
     if (!store.len)
@@ -124,8 +124,9 @@ static bool visit_key(void *context, struct span key, const struct kv_version *v
     return true;
 }
 
-void revocation_list_child_objects(const struct region_state *s, struct revocation_parent p,
-                                   struct arena *arena, struct revocation_children *out)
+void revocation_list_keys_of_mount_or_approle(const struct region_state *s,
+                                              struct revocation_parent p, struct arena *arena,
+                                              struct revocation_children *out)
 {
     struct search x = { .store = store_of(p.key, SPAN_NONE, arena), .arena = arena, .found = out };
     if (!x.store.len)
@@ -149,15 +150,15 @@ void revocation_list_child_objects(const struct region_state *s, struct revocati
 /* A write of the key KEYS_DISABLED_STORE usually means that a mount was disabled, but a tool that
  * copies or restores all keys writes it too. To tell the two apart, also check that none of the
  * mount's keys remain. Otherwise a restore would delete the mount's keys. */
-bool revocation_did_write_disable_mount(const struct region_state *s, const struct entry *e,
-                                        struct arena *arena, struct revocation_parent *out)
+bool revocation_write_disabled_mount(const struct region_state *s, const struct region_entry *e,
+                                     struct arena *arena, struct revocation_parent *out)
 {
     struct revocation_children left = { 0 };
     if (e->space != REGION_KEY || !span_is(e->key, KEYS_DISABLED_STORE) || !e->value.len ||
         memchr(e->value.data, '/', e->value.len))
         return false;
     *out = mount_of(e->value, arena);
-    revocation_list_child_objects(s, *out, arena, &left);
+    revocation_list_keys_of_mount_or_approle(s, *out, arena, &left);
     bool empty = !left.keys.n;
     VEC_CLOSE(&left.keys, arena->alloc);
     return empty;

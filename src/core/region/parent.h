@@ -19,19 +19,20 @@ struct revocation_parent {
 
 enum { PARENTS_MAX = 2 };
 
-size_t revocation_find_parent_objects(const struct entry *e, struct arena *arena,
-                                      struct revocation_parent out[PARENTS_MAX]);
+size_t revocation_find_owning_mount_or_approle(const struct region_entry *e, struct arena *arena,
+                                               struct revocation_parent out[PARENTS_MAX]);
 
 struct revocation_children {
     VEC(struct span) keys; /* the keys are in the arena; the caller closes the vector */
 };
 /* Appends the existing keys that belong to the Vault mount or AppRole p. Appends nothing if p is
  * neither. */
-void revocation_list_child_objects(const struct region_state *s, struct revocation_parent p,
-                                   struct arena *arena, struct revocation_children *out);
+void revocation_list_keys_of_mount_or_approle(const struct region_state *s,
+                                              struct revocation_parent p, struct arena *arena,
+                                              struct revocation_children *out);
 
 /* True if the write e, which has been applied, disabled a mount and left none of its keys. */
-bool revocation_did_write_disable_mount(const struct region_state *s, const struct entry *e,
-                                        struct arena *arena, struct revocation_parent *out);
+bool revocation_write_disabled_mount(const struct region_state *s, const struct region_entry *e,
+                                     struct arena *arena, struct revocation_parent *out);
 /* True for the key that marks a mount's storage name as in use. */
 bool revocation_is_mount_storage_key(struct span key);

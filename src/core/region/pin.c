@@ -73,7 +73,7 @@ struct pin_walk {
     bool conflicts, paused;
 };
 
-static void visit_and_charge(struct pin_walk *w, const struct entry *e)
+static void visit_and_charge(struct pin_walk *w, const struct region_entry *e)
 {
     size_t cost = (e->key.len + e->value.len) / PIN_ENTRY_BYTES;
     w->budget = w->visit(w->context, e) && cost < w->budget ? w->budget - cost : 0;
@@ -94,7 +94,7 @@ static bool visit_key(void *context, struct span key, const struct kv_version *v
     w->budget--;
     if (!v || !(w->conflicts || v->stamped || region_table_key_group_id(s->table, key)))
         return true;
-    struct entry e = region_entry_from_kv_version(s, v);
+    struct region_entry e = region_entry_from_kv_version(s, v);
     visit_and_charge(w, &e);
     return true;
 }
@@ -117,7 +117,7 @@ bool region_snapshot_scan_step(struct region_snapshot *p, pin_visit *visit, void
         const struct non_kv_item *x = region_snapshot_next_non_kv_item(p);
         if (!x)
             return false;
-        struct entry e = region_entry_from_non_kv_item(p->state, x);
+        struct region_entry e = region_entry_from_non_kv_item(p->state, x);
         w.budget--;
         if (!(x->space & SPACE_HIDDEN))
             visit_and_charge(&w, &e);

@@ -60,10 +60,10 @@ static void write_own_heads(const struct region_state *s, uint32_t group, struct
 {
     const struct region_vector *v = region_applied_version_vector(s, group);
     for (const struct region_record_id *d = v->items; d < v->items + v->n; d++)
-        head_write(out, d->origin,
-                   (struct history_position){
-                       .number = d->number,
-                       .chain = region_get_hash_of_applied_records(s, group, d->origin) });
+        head_write(
+            out, d->origin,
+            (struct history_position){
+                .number = d->number, .chain = region_get_applied_chain_hash(s, group, d->origin) });
 }
 
 static bool has_heads(const struct region_sync *y, uint32_t group, struct span heads)
@@ -73,7 +73,7 @@ static bool has_heads(const struct region_sync *y, uint32_t group, struct span h
     for (uint64_t origin; head_read(&in, &origin, &tail);)
         if (region_vector_get(region_applied_version_vector(*y->state, group), origin) <
                 tail.number ||
-            sync_history_hash_differs_from_local(y, group, origin, tail))
+            sync_chain_hash_mismatch(y, group, origin, tail))
             return false;
     return !in.bad;
 }
@@ -101,13 +101,13 @@ static bool may_vote(const struct region_state *s, uint32_t group)
            !region_is_catching_up(s, group);
 }
 
-bool region_try_answer_quorum_poll(const struct region_sync *y, struct span to,
-                                   const struct region_poll *p, struct buf *out)
+bool region_try_vote_on_quorum_request(const struct region_sync *sync, struct span to,
+                                       const struct region_poll *p, struct buf *out)
 {
-    const struct region_state *s = *y->state;
+    const struct region_state *s = *sync->state;
     if (!may_vote(s, p->group) || state_table(s)->epoch != p->epoch ||
         !region_is_in_replication_group(state_table(s), to, p->group) ||
-        !has_heads(y, p->group, p->heads))
+        !has_heads(sync, p->group, p->heads))
         return false;
     write_own_heads(s, p->group, out);
     return true;
@@ -122,14 +122,16 @@ static void begin_round(struct region_quorum *q, enum phase phase, int64_t now_m
     q->deadline_ms = now_ms + REGION_QUORUM_MS;
 }
 
-struct region_quorum *region_quorum_open(struct region_sync *y, const struct region_voters *voters,
-                                         uint32_t group, struct region_quorum_requirement need,
+struct region_quorum *region_quorum_open(struct region_sync *sync,
+                                         const struct region_voters *voters, uint32_t group,
+                                         struct region_quorum_requirement requirement,
                                          const uint8_t *request, int64_t now_ms)
 {
-    struct region_quorum *q = mem_alloc(y->alloc, sizeof(*q));
-    *q = (struct region_quorum){ .y = y, .voters = *voters, .group = group, .need = need };
-    arena_open_small(&q->arena, y->alloc);
-    q->need.key = arena_copy(&q->arena, need.key);
+    struct region_quorum *q = mem_alloc(sync->alloc, sizeof(*q));
+    *q =
+        (struct region_quorum){ .y = sync, .voters = *voters, .group = group, .need = requirement };
+    arena_open_small(&q->arena, sync->alloc);
+    q->need.key = arena_copy(&q->arena, requirement.key);
     q->has_request = request != NULL;
     if (request)
         memcpy(q->request, request, sizeof(q->request));
@@ -144,14 +146,14 @@ void region_quorum_close(struct region_quorum *q)
 }
 
 void region_quorum_on_vote(struct region_quorum *q, struct span from, uint64_t id,
-                           struct span heads)
+                           struct span positions)
 {
     const struct region_state *s = *q->y->state;
     int place = s && id == q->id ? region_find_index_by_name(state_table(s), from) : -1;
     if (place < 0 || state_table(s)->epoch != q->epoch || q->ballots[place].answered)
         return;
     q->ballots[place].answered = true;
-    q->ballots[place].heads = arena_copy(&q->arena, heads);
+    q->ballots[place].heads = arena_copy(&q->arena, positions);
 }
 
 /* Returns the peer at a table index, or NULL if it is this region or outside the group. */
@@ -247,9 +249,9 @@ static bool has_new_home(const struct region_state *s, uint32_t group)
     return lacks_takeover(s, group, region_stable_version_vector(s, group));
 }
 
-bool region_has_all_quorum_writes_of_old_home(struct region_sync *y, uint32_t group)
+bool region_is_caught_up_after_failover(struct region_sync *sync, uint32_t group)
 {
-    const struct region_state *s = *y->state;
+    const struct region_state *s = *sync->state;
     if (!has_new_home(s, group))
         return true;
     const struct region_table *t = state_table(s);
@@ -259,9 +261,9 @@ bool region_has_all_quorum_writes_of_old_home(struct region_sync *y, uint32_t gr
         if (!region_is_in_replication_group(t, name, group) ||
             span_equal(name, regions_local_name(s->table)))
             continue;
-        const struct peer *p = sync_peer_find(y, name);
+        const struct peer *p = sync_peer_find(sync, name);
         all++;
-        confirmed += p && sync_peer_has_same_region_table(y, p, group) &&
+        confirmed += p && sync_peer_has_same_region_table(sync, p, group) &&
                      !lacks_takeover(s, group, &p->groups[group].heads.applied) &&
                      region_has_applied_version_vector(s, group, &p->groups[group].heads.applied);
     }
@@ -295,7 +297,7 @@ static enum region_quorum_step begin_run(struct region_quorum *q, bool early)
     return REGION_QUORUM_RUN;
 }
 
-bool region_quorum_request_ran_without_catch_up(const struct region_quorum *q)
+bool region_quorum_skipped_catch_up(const struct region_quorum *q)
 {
     return q->early;
 }
@@ -311,10 +313,10 @@ static bool write_single_key_head(struct region_quorum *q, struct buf *heads)
     const struct region_state *s = *q->y->state;
     if (q->need.kind != REGION_NEEDS_KEY)
         return false;
-    struct entry e = region_entry_find(s, REGION_KEY, q->need.key);
+    struct region_entry e = region_entry_find(s, REGION_KEY, q->need.key);
     struct history_position tail = { .number = e.number };
     if (e.there &&
-        (e.fate || !sync_lookup_history_hash(q->y, q->group, e.origin, e.number, &tail.chain)))
+        (e.fate || !sync_lookup_chain_hash(q->y, q->group, e.origin, e.number, &tail.chain)))
         return false;
     if (e.there)
         head_write(heads, e.origin, tail);

@@ -62,8 +62,9 @@ enum region_quorum_step {
 /* In region_quorum_open, `request_id` is the 16-byte id of a write, or NULL. The id and need.key
  * are copied. */
 struct region_quorum;
-struct region_quorum *region_quorum_open(struct region_sync *y, const struct region_voters *voters,
-                                         uint32_t group, struct region_quorum_requirement need,
+struct region_quorum *region_quorum_open(struct region_sync *sync,
+                                         const struct region_voters *voters, uint32_t group,
+                                         struct region_quorum_requirement requirement,
                                          const uint8_t *request_id, int64_t now_ms);
 void region_quorum_close(struct region_quorum *q); /* call before region_sync_close */
 enum region_quorum_step region_quorum_step(struct region_quorum *q, int64_t now_ms);
@@ -72,14 +73,14 @@ enum region_quorum_step region_quorum_step(struct region_quorum *q, int64_t now_
 void region_quorum_on_request_executed(struct region_quorum *q, bool state_is_loaded,
                                        int64_t now_ms);
 /* True if the request ran without first catching up with a majority of regions. */
-bool region_quorum_request_ran_without_catch_up(const struct region_quorum *q);
+bool region_quorum_skipped_catch_up(const struct region_quorum *q);
 void region_quorum_on_vote(struct region_quorum *q, struct span from, uint64_t id,
-                           struct span heads);
+                           struct span positions);
 
 /* For a region that has taken over as the home of prefixes in the group: true once it has every
  * GLOBAL_QUORUM write that the previous home regions have acknowledged, and they can acknowledge no
  * more. */
-bool region_has_all_quorum_writes_of_old_home(struct region_sync *y, uint32_t group);
+bool region_is_caught_up_after_failover(struct region_sync *sync, uint32_t group);
 
 /* True if a write of this request may have been discarded and stored as a conflict. That happens if
  * the home region was moved by force, the writing region was expelled, or a concurrent revocation
@@ -91,5 +92,5 @@ bool region_request_may_have_conflicted(const struct region_state *s, const uint
  * Returns true if another region's quorum poll can be answered now, and then appends this region's
  * replication positions to `out`.
  */
-bool region_try_answer_quorum_poll(const struct region_sync *y, struct span to,
-                                   const struct region_poll *p, struct buf *out);
+bool region_try_vote_on_quorum_request(const struct region_sync *sync, struct span to,
+                                       const struct region_poll *p, struct buf *out);

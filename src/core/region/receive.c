@@ -20,25 +20,25 @@ static bool must_follow_restamp(const struct region_state *s, const struct regio
     return false;
 }
 
-enum region_outcome region_predict_record_outcome(const struct region_state *s, uint32_t group,
-                                                  uint64_t origin, uint64_t chain,
-                                                  const struct region_record *r)
+enum region_outcome region_dry_run_record(const struct region_state *s, uint32_t group,
+                                          uint64_t writer_id, uint64_t chain_hash,
+                                          const struct region_record *r)
 {
-    uint64_t applied = region_vector_get(region_applied_version_vector(s, group), origin);
+    uint64_t applied = region_vector_get(region_applied_version_vector(s, group), writer_id);
     if (r->number <= applied)
         return REGION_KNOWN;
     if (!s || r->epoch > state_table(s)->epoch)
         return REGION_EPOCH;
-    if (origin == s->table->origin)
+    if (writer_id == s->table->origin)
         return REGION_OWN;
     if (!region_self_is_in_replication_group(s, group) ||
-        !regions_may_accept_replication_record(s->table, group, origin, r->number))
+        !regions_may_accept_replication_record(s->table, group, writer_id, r->number))
         return REGION_ENDED;
     if (!region_can_apply_records(s, group) || must_follow_restamp(s, r))
         return REGION_BUSY;
     if (r->number > applied + 1)
         return REGION_GAP;
-    if (chain != region_get_hash_of_applied_records(s, group, origin))
+    if (chain_hash != region_get_applied_chain_hash(s, group, writer_id))
         return REGION_CHAIN;
     if (r->unknown)
         return REGION_KIND;
@@ -46,8 +46,8 @@ enum region_outcome region_predict_record_outcome(const struct region_state *s, 
      * only what is new since the writer's previous record. The older dependencies must be checked
      * too, because anti-entropy may have copied the earlier records without them. */
     return region_has_applied_version_vector(s, group, &r->deps) &&
-                   region_has_applied_version_vector(s, group,
-                                                     region_vector_seen_by_writer(s, group, origin))
+                   region_has_applied_version_vector(
+                       s, group, region_writer_version_vector(s, group, writer_id))
                ? REGION_APPLIED
                : REGION_DEPS;
 }
@@ -56,17 +56,17 @@ static bool deps_proposed(const struct region_state *s, const struct region_rece
 {
     const struct region_vector *deps = &a->record->deps;
     for (size_t i = 0; i < deps->n; i++)
-        if (region_required_record_for_dependency(s, a->group, deps->items[i]) >
+        if (region_resolve_dependency_record_number(s, a->group, deps->items[i]) >
             a->proposed(a->context, a->group, deps->items[i].origin))
             return false;
     return true;
 }
 
-enum region_admission region_admit_remote_record_to_raft_log(const struct region_state *s,
-                                                             const struct region_received_record *a)
+enum region_admission region_may_propose_remote_record(const struct region_state *s,
+                                                       const struct region_received_record *a)
 {
     enum region_outcome outcome =
-        region_predict_record_outcome(s, a->group, a->origin, a->chain, a->record);
+        region_dry_run_record(s, a->group, a->origin, a->chain, a->record);
     if (a->record->unknown)
         return REGION_WAIT_RELEASE;
     if (outcome == REGION_EPOCH)
@@ -91,8 +91,8 @@ enum region_admission region_admit_remote_record_to_raft_log(const struct region
  * This is normally decided by record number. But if the writer of `here` has forked, both sides of
  * the fork use the same numbers. So for an `op` that was written before the fork was resolved,
  * `here` counts as seen only if it precedes the fork. */
-static bool had_seen(const struct region_state *s, uint32_t group, const struct entry *op,
-                     const struct region_record *r, const struct entry *here)
+static bool had_seen(const struct region_state *s, uint32_t group, const struct region_entry *op,
+                     const struct region_record *r, const struct region_entry *here)
 {
     if (here->origin == op->origin)
         return true;
@@ -101,10 +101,10 @@ static bool had_seen(const struct region_state *s, uint32_t group, const struct 
     if (e && e->rewinds && r->epoch < e->epoch && here->number > e->common)
         return false;
     return entry_is_in_vector(here, r->ahead ? &r->applied
-                                             : region_vector_seen_by_writer(s, group, op->origin));
+                                             : region_writer_version_vector(s, group, op->origin));
 }
 
-static void receive_entry(struct region_state *s, uint32_t group, const struct entry *op,
+static void receive_entry(struct region_state *s, uint32_t group, const struct region_entry *op,
                           const struct region_record *r)
 {
     if (region_entry_predates_prefix_rule(s, group, op)) {
@@ -113,19 +113,19 @@ static void receive_entry(struct region_state *s, uint32_t group, const struct e
     }
     if (region_entry_group_id(s, op) != group)
         return;
-    struct entry here = region_entry_find(s, op->space, op->key);
+    struct region_entry here = region_entry_find(s, op->space, op->key);
     int order = entry_is_valid(&here) ? region_entry_compare(s, op, &here) : 1;
     if (order > 0) {
         region_entry_store(s, group, op);
         if (entry_is_valid(&here) ? !had_seen(s, group, op, r, &here)
-                                  : region_key_was_local_before_sharing(s, &here) ||
-                                        region_copied_entry_is_older_than_local(s, op, &here))
+                                  : region_entry_predates_replication(s, &here) ||
+                                        region_resent_entry_is_stale(s, op, &here))
             conflict_add(s, group, &here, op, NULL);
         else
-            keyring_save_conflict_if_keys_destroyed(s, &here, op);
+            keyring_back_up_before_key_deletion(s, &here, op);
         return;
     }
-    anti_entropy_save_losing_write_for_abort(s, group, &here, op);
+    anti_entropy_update_undo_entry(s, group, &here, op);
     /* `op` is older than the local entry `here`, but that is a conflict only if the two were
      * concurrent. They need not be if anti-entropy copied `here` from a region that had already
      * applied `op`. */
@@ -136,29 +136,30 @@ static void receive_entry(struct region_state *s, uint32_t group, const struct e
 }
 
 void region_apply_home_change_op(struct region_state *s, const struct region_op *op,
-                                 struct region_record_stamp mark)
+                                 struct region_record_stamp stamp)
 {
     if (op->kind == REGION_OP_HAND)
-        (void)!regions_apply_home_handover(s->table, op->body, mark);
+        (void)!regions_apply_home_handover(s->table, op->body, stamp);
     if (op->kind == REGION_OP_HOME)
-        (void)!regions_apply_home_takeover(s->table, op->body, mark);
+        (void)!regions_apply_home_takeover(s->table, op->body, stamp);
     for (size_t i = 0; op->kind == REGION_OP_ORIGIN && i < op->origin.n_homes; i++) {
         const struct region_held *held = &op->origin.homes[i];
         if (held->prefix.len && held->prefix.len <= REGION_PREFIX_MAX)
-            region_record_home_move(s->table, held->prefix,
-                                    (struct turn){ 0, held->turn, mark.origin, mark.number });
+            region_record_home_move(
+                s->table, held->prefix,
+                (struct home_generation){ 0, held->turn, stamp.origin, stamp.number });
     }
 }
 
 static void receive_op(struct region_state *s, const struct region_command *c,
                        const struct region_record *r, const struct region_op *op)
 {
-    struct entry e = { .there = THERE_DELETED,
-                       .hlc = r->hlc,
-                       .origin = c->origin,
-                       .number = r->number,
-                       .time_ms = r->time_ms,
-                       .author = r->author };
+    struct region_entry e = { .there = THERE_DELETED,
+                              .hlc = r->hlc,
+                              .origin = c->origin,
+                              .number = r->number,
+                              .time_ms = r->time_ms,
+                              .author = r->author };
     if (op->kind == REGION_OP_PUT) {
         e.key = op->put.key;
         e.there = THERE_VALUE;
@@ -192,7 +193,7 @@ enum err region_apply_remote_record(struct region_state *s, const struct region_
     struct region_record r;
     if (region_record_decode(c->bytes, arena, &r) != ERR_OK)
         return ERR_CORRUPT;
-    *outcome = (uint8_t)region_predict_record_outcome(s, c->group, c->origin, c->chain, &r);
+    *outcome = (uint8_t)region_dry_run_record(s, c->group, c->origin, c->chain, &r);
     if (*outcome != REGION_APPLIED)
         return ERR_OK;
     region_record_request_id(s, r.request, kv_revision(s->kv) + 1, r.time_ms);

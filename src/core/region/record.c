@@ -91,11 +91,11 @@ void region_record_encode(const struct region_record *r, struct buf *out)
     }
 }
 
-uint64_t region_extend_hash_chain(uint64_t before, struct span record)
+uint64_t region_extend_chain_hash(uint64_t previous_hash, struct span record)
 {
     uint8_t bytes[8];
     for (size_t i = 0; i < sizeof(bytes); i++)
-        bytes[i] = (uint8_t)(before >> (8 * i));
+        bytes[i] = (uint8_t)(previous_hash >> (8 * i));
     return siphash((struct siphash_key){ 0, 0 }, span_of(bytes, sizeof(bytes)), record);
 }
 

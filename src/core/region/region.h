@@ -39,12 +39,12 @@ struct region_vector {
 enum { REGION_VECTOR_MAX = 4096 }; /* maximum number of writers in a version vector */
 
 /* Returns the writer's record number, or 0 if the vector lacks the writer. */
-uint64_t region_vector_get(const struct region_vector *v, uint64_t origin);
+uint64_t region_vector_get(const struct region_vector *v, uint64_t writer_id);
 /*
  * Sets a writer's record number in the version vector; 0 removes the writer. The vector must have
  * been zeroed or built by this function.
  */
-void region_vector_set(struct region_vector *v, struct alloc *alloc, uint64_t origin,
+void region_vector_set(struct region_vector *v, struct alloc *alloc, uint64_t writer_id,
                        uint64_t number);
 void region_vector_close(struct region_vector *v, struct alloc *alloc);
 /* True if version vector a is at least b for every writer. */
@@ -162,7 +162,7 @@ enum err region_record_decode(struct span bytes, struct arena *arena,
  * Extends the cumulative hash of a writer's records by one encoded record. Equal hashes imply equal
  * histories. The hash before the first record is 0.
  */
-uint64_t region_extend_hash_chain(uint64_t before, struct span record);
+uint64_t region_extend_chain_hash(uint64_t previous_hash, struct span record);
 
 /* ---- the replication state of a state machine ---- */
 
@@ -178,18 +178,19 @@ const struct region_vector *region_applied_version_vector(const struct region_st
                                                           uint32_t group);
 /* Returns the version vector of the records whose writes a client may have read. During
  * anti-entropy it can be ahead of the applied vector. */
-struct region_vector region_visible_version_vector(const struct region_state *s, uint32_t group,
-                                                   struct arena *arena);
+struct region_vector region_client_visible_version_vector(const struct region_state *s,
+                                                          uint32_t group, struct arena *arena);
 /* Returns the version vector of the records that every region of the group has. Tombstones from
  * those records can be dropped. */
 const struct region_vector *region_stable_version_vector(const struct region_state *s,
                                                          uint32_t group);
 /* Returns the cumulative hash of the writer's applied records, or 0 if none is applied. */
-uint64_t region_get_hash_of_applied_records(const struct region_state *s, uint32_t group,
-                                            uint64_t origin);
-/* Returns the version vector that the writer `origin` had when it wrote its last applied record. */
-const struct region_vector *region_vector_seen_by_writer(const struct region_state *s,
-                                                         uint32_t group, uint64_t origin);
+uint64_t region_get_applied_chain_hash(const struct region_state *s, uint32_t group,
+                                       uint64_t writer_id);
+/* Returns the version vector that the writer `writer_id` had when it wrote its last applied
+ * record. */
+const struct region_vector *region_writer_version_vector(const struct region_state *s,
+                                                         uint32_t group, uint64_t writer_id);
 uint64_t region_last_hlc(const struct region_state *s);
 /* Returns the cluster id most recently carried by a region command, or 0. */
 uint64_t region_cluster_id(const struct region_state *s);
@@ -224,13 +225,13 @@ enum region_outcome {
 };
 
 /* Returns the outcome that applying the record would have now, without applying it. */
-enum region_outcome region_predict_record_outcome(const struct region_state *s, uint32_t group,
-                                                  uint64_t origin, uint64_t chain,
-                                                  const struct region_record *r);
+enum region_outcome region_dry_run_record(const struct region_state *s, uint32_t group,
+                                          uint64_t writer_id, uint64_t chain_hash,
+                                          const struct region_record *r);
 /* Returns the record number that must be applied to satisfy a dependency. If the dependency's
  * writer id is retired, the number is capped at its final record. */
-uint64_t region_required_record_for_dependency(const struct region_state *s, uint32_t group,
-                                               struct region_record_id dep);
+uint64_t region_resolve_dependency_record_number(const struct region_state *s, uint32_t group,
+                                                 struct region_record_id dep);
 /* Returns how many of the records that the vector names are permanently lost. */
 uint64_t region_count_lost_records(const struct region_state *s, uint32_t group,
                                    const struct region_vector *v);
@@ -243,7 +244,7 @@ int64_t region_clock_skew_wait_ms(const struct region_state *s, uint64_t hlc, in
 
 /* Returns a counter that increases when a version vector changes other than by applying a record:
  * anti-entropy ended, or records were discarded after a fork. Outboxes and subscriptions must then
- * be reset to region_applied_version_vector and region_get_hash_of_applied_records. */
+ * be reset to region_applied_version_vector and region_get_applied_chain_hash. */
 uint64_t region_get_version_vector_reset_count(const struct region_state *s);
 /* True while the group is catching up, so that its keys may not match its version vector. */
 bool region_is_catching_up(const struct region_state *s, uint32_t group);
@@ -318,7 +319,7 @@ struct region_conflict {
     struct span value; /* the losing value */
     /* For a secret: when the conflict was recorded, or 0 before cluster version 21. */
     int64_t recorded_ms;
-    bool after_removal; /* caches region_conflict_postdates_secret_removal */
+    bool after_removal; /* caches region_conflict_is_for_deleted_secret */
 };
 /* Decodes the value of a conflict key. Spans point into it or the arena. May return ERR_CORRUPT. */
 enum err region_conflict_decode(struct span bytes, struct arena *arena,
@@ -334,8 +335,8 @@ struct span region_conflict_value_to_restore(const struct region_state *s,
 /* True if another region had already removed the secret when the conflict `c` was recorded, but
  * this region did not know yet. The answer depends on a tombstone that compaction drops, so the
  * caller should save it in c->after_removal. */
-bool region_conflict_postdates_secret_removal(const struct region_state *s,
-                                              const struct region_conflict *c, int64_t revision);
+bool region_conflict_is_for_deleted_secret(const struct region_state *s,
+                                           const struct region_conflict *c, int64_t revision);
 
 /* True if restoring the conflict could bring back a credential, permission, secret or transit key
  * that was revoked or destroyed. */
@@ -343,10 +344,10 @@ bool region_conflict_restore_may_undo_revocation(const struct region_conflict *c
 
 /* True for the key of a revoked token or mesh certificate (denylist.c). */
 bool region_is_denylist_key(struct span key);
-/* True if `lost`, the losing value of a denylist key, revokes more than the key's `current` value.
- * For that, `lost` must not have expired, and `current` must either be empty or only schedule a
- * revocation that `lost` makes immediate. */
-bool region_lost_denylist_value_revokes_more(struct span lost, struct span current, int64_t now_ms);
+/* True if `value`, the losing value of a denylist key, revokes more than the key's `current` value.
+ * For that, `value` must not have expired, and `current` must either be empty or only schedule a
+ * revocation that `value` makes immediate. */
+bool region_denylist_value_is_stricter(struct span value, struct span current, int64_t now_ms);
 
 /* True for the key of a revocation marker: an internal tombstone that replicates a revocation
  * (revocation.c). Users never write such keys. */

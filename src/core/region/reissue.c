@@ -5,15 +5,15 @@
 #include "core/region/reshare.h"
 #include "core/region/sync_int.h"
 
-void region_rereplication_stop(struct region_sync *y)
+void region_rereplication_stop(struct region_sync *sync)
 {
-    region_snapshot_close(y->reissuing);
-    y->reissuing = NULL;
-    y->reissue_group = 1;
-    clock_correction_clear_write_queue(y);
+    region_snapshot_close(sync->reissuing);
+    sync->reissuing = NULL;
+    sync->reissue_group = 1;
+    clock_correction_clear_write_queue(sync);
 }
 
-static void reissue(struct region_sync *y, const struct entry *e)
+static void reissue(struct region_sync *y, const struct region_entry *e)
 {
     y->reissued++;
     if ((*y->state)->table->renewing == REGION_END_RESTAMPED)
@@ -28,16 +28,16 @@ static void reissue(struct region_sync *y, const struct entry *e)
  * role, and the user is then edited. Replicating that edit would restore the role everywhere, as
  * the revocation's marker may be gone. Anything that the edit itself revoked still takes effect,
  * through its own markers. */
-static bool may_undo_revocation(const struct regions *t, const struct entry *e)
+static bool may_undo_revocation(const struct regions *t, const struct region_entry *e)
 {
     int row = e->space == REGION_KEY ? keys_find_reserved_prefix(e->key) : -1;
     return t->renewing == REGION_END_FORKED && regions_are_all_upgraded(t) &&
            e->there == THERE_VALUE &&
-           (grants_are_tracked_for_key(e->space, e->key) || row == KEYS_MOUNT ||
+           (region_key_can_hold_grants(e->space, e->key) || row == KEYS_MOUNT ||
             row == KEYS_TRANSIT);
 }
 
-static bool visit_entry(void *context, const struct entry *e)
+static bool visit_entry(void *context, const struct region_entry *e)
 {
     struct region_sync *y = context;
     const struct regions *t = (*y->state)->table;
@@ -73,7 +73,7 @@ static void reissue_users_and_roles(struct region_sync *y)
         (space == REGION_ROLE ? auth_roles : auth_users)(s->auth, &arena, &names);
         for (size_t i = 0; i < names.n && y->pending < REGION_SYNC_WINDOW / 2; i++)
             if (!non_kv_item_find(s, space, names.items[i]))
-                reissue(y, &(struct entry){ .space = space, .key = names.items[i] });
+                reissue(y, &(struct region_entry){ .space = space, .key = names.items[i] });
     }
     arena_close(&arena);
 }
@@ -85,7 +85,7 @@ static bool reissue_markers(struct region_sync *y, const struct region_state *s)
     bool found = false;
     for (const struct non_kv_item *x = s->groups[AUTH_GROUP].first;
          x && y->pending < REGION_SYNC_WINDOW / 2; x = x->next) {
-        struct entry e = region_entry_from_non_kv_item(s, x);
+        struct region_entry e = region_entry_from_non_kv_item(s, x);
         if (x->until || e.fate != FATE_REISSUE || !entry_is_marker(&e))
             continue;
         reissue(y, &e);
@@ -109,32 +109,35 @@ static bool reissue_abandoned_branch(struct region_sync *y, const struct region_
     return false;
 }
 
-bool region_rereplication_step(struct region_sync *y)
+bool region_rereplication_step(struct region_sync *sync)
 {
-    const struct region_state *s = *y->state;
+    const struct region_state *s = *sync->state;
     struct region_home_move move;
-    if (y->reissue_version != s->table->version ||
-        (y->reissuing && !region_snapshot_is_valid(y->reissuing)))
-        region_rereplication_stop(y);
-    y->reissue_version = s->table->version;
+    if (sync->reissue_version != s->table->version ||
+        (sync->reissuing && !region_snapshot_is_valid(sync->reissuing)))
+        region_rereplication_stop(sync);
+    sync->reissue_version = s->table->version;
     if (s->table->reissuing)
-        return reissue_abandoned_branch(y, s);
-    if (!regions_find_due_home_move(s->table, &move))
+        return reissue_abandoned_branch(sync, s);
+    if (!regions_next_home_move_step(s->table, &move))
         return false;
     const struct region_prefix_rule *rule = region_find_prefix_rule_for_key(s->table, move.prefix);
     uint32_t group = rule->group;
-    if (move.kind == REGION_MOVE_OPEN && y->status.doubtful_copy_epoch != state_table(s)->epoch &&
-        region_copy_is_doubtful(s, rule)) {
-        y->status.doubtful_copy_epoch = state_table(s)->epoch;
+    if (move.kind == REGION_MOVE_OPEN &&
+        sync->status.doubtful_copy_epoch != state_table(s)->epoch &&
+        region_prefix_data_may_be_from_backup(s, rule)) {
+        sync->status.doubtful_copy_epoch = state_table(s)->epoch;
         return true; /* pause, so that the node can report the possible data loss first */
     }
     if (move.kind == REGION_MOVE_TAKE && region_is_catching_up(s, group))
         return false;
-    if (move.kind == REGION_MOVE_OPEN && !y->reissuing && span_equal(move.prefix, REGION_OWN_RULE))
-        reissue_users_and_roles(y);
-    if (y->pending || (move.kind == REGION_MOVE_OPEN && !scan_group(y, group)))
+    if (move.kind == REGION_MOVE_OPEN && !sync->reissuing &&
+        span_equal(move.prefix, REGION_OWN_RULE))
+        reissue_users_and_roles(sync);
+    if (sync->pending || (move.kind == REGION_MOVE_OPEN && !scan_group(sync, group)))
         return true;
-    region_home_move_encode(&move, sync_get_scratch_buffer(y));
-    sync_propose(y, (struct region_command){ .kind = REGION_DO_MOVE, .bytes = buf_all(&y->bytes) });
+    region_home_move_encode(&move, sync_get_scratch_buffer(sync));
+    sync_propose(sync,
+                 (struct region_command){ .kind = REGION_DO_MOVE, .bytes = buf_all(&sync->bytes) });
     return false;
 }

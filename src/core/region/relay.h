@@ -71,9 +71,8 @@ enum region_admission {
 
 /* Decides whether the leader may now append another region's record to the Raft log.
  *
- * A record that could be applied now (region_predict_record_outcome) must be admitted, unless its
+ * A record that could be applied now (region_dry_run_record) must be admitted, unless its
  * timestamp is in the future (REGION_WAIT_CLOCK). Nothing else would deliver that record, so
  * holding it back would stall replication forever. */
-enum region_admission
-region_admit_remote_record_to_raft_log(const struct region_state *s,
-                                       const struct region_received_record *a);
+enum region_admission region_may_propose_remote_record(const struct region_state *s,
+                                                       const struct region_received_record *a);

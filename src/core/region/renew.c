@@ -21,10 +21,10 @@ static bool detect_own_fork(struct region_sync *y, struct peer_group *g, uint32_
     return true;
 }
 
-bool region_sync_peer_is_ahead(const struct region_sync *y, struct span region)
+bool region_sync_peer_is_ahead(const struct region_sync *sync, struct span region)
 {
-    const struct region_state *s = *y->state;
-    const struct peer *p = sync_peer_find(y, region);
+    const struct region_state *s = *sync->state;
+    const struct peer *p = sync_peer_find(sync, region);
     for (uint32_t group = 1; s && p && group <= REGION_GROUPS_MAX; group++)
         if (p->groups[group].told && region_self_is_in_replication_group(s, group) &&
             region_vector_get(&p->groups[group].heads.applied, s->table->origin) >
@@ -33,29 +33,29 @@ bool region_sync_peer_is_ahead(const struct region_sync *y, struct span region)
     return false;
 }
 
-bool region_detect_diverged_history(struct region_sync *y)
+bool region_detect_diverged_history(struct region_sync *sync)
 {
-    const struct region_state *s = *y->state;
+    const struct region_state *s = *sync->state;
     const struct region_table *t = state_table(s);
     if (s->table->renewing)
         return false;
-    for (size_t i = 0; i < y->peers.n; i++)
+    for (size_t i = 0; i < sync->peers.n; i++)
         for (size_t j = 0; j < t->n_groups; j++) {
-            struct peer *p = y->peers.items[i];
+            struct peer *p = sync->peers.items[i];
             uint32_t group = t->groups[j].id;
             if (p->groups[group].told && region_self_is_in_replication_group(s, group) &&
-                detect_own_fork(y, &p->groups[group], group))
+                detect_own_fork(sync, &p->groups[group], group))
                 return true;
         }
     for (const struct region_retired_writer *e = t->ended; e < t->ended + t->n_ended; e++) {
-        uint64_t chain = region_get_hash_of_applied_records(s, e->group, e->origin);
+        uint64_t chain = region_get_applied_chain_hash(s, e->group, e->origin);
         if (region_self_is_in_replication_group(s, e->group) &&
-            sync_history_hash_differs_from_local(y, e->group, e->origin,
-                                                 (struct history_position){ e->last, e->chain })) {
-            sync_propose(y, (struct region_command){ .kind = REGION_DO_FORKED,
-                                                     .group = e->group,
-                                                     .origin = e->origin,
-                                                     .chain = chain });
+            sync_chain_hash_mismatch(sync, e->group, e->origin,
+                                     (struct history_position){ e->last, e->chain })) {
+            sync_propose(sync, (struct region_command){ .kind = REGION_DO_FORKED,
+                                                        .group = e->group,
+                                                        .origin = e->origin,
+                                                        .chain = chain });
             return true;
         }
     }
@@ -73,33 +73,34 @@ static bool end_is_verified(const struct region_sync *y, const struct region_ret
      * numbers before we adopt the new region table, so our history counts as unverified. */
     if (e->last > region_vector_get(region_applied_version_vector(s, e->group), e->origin))
         return e->origin != s->table->origin;
-    return sync_lookup_history_hash(y, e->group, e->origin, e->last, &chain) && chain == e->chain;
+    return sync_lookup_chain_hash(y, e->group, e->origin, e->last, &chain) && chain == e->chain;
 }
 
-uint64_t region_sync_find_possibly_diverged_groups(const struct region_sync *y, struct span gossip)
+uint64_t region_sync_find_possibly_diverged_groups(const struct region_sync *sync,
+                                                   struct span gossip)
 {
     struct region_table t, next;
     struct arena arena;
     uint64_t groups = 0;
-    arena_open_small(&arena, y->alloc);
-    if (*y->state && regions_gossip_decode_tables(gossip, &arena, &t, &next))
+    arena_open_small(&arena, sync->alloc);
+    if (*sync->state && regions_gossip_decode_tables(gossip, &arena, &t, &next))
         for (size_t i = 0; i < t.n_ended; i++)
-            if (!end_is_verified(y, &t.ended[i]))
+            if (!end_is_verified(sync, &t.ended[i]))
                 groups |= UINT64_C(1) << t.ended[i].group;
     arena_close(&arena);
     return groups;
 }
 
-bool region_sync_new_table_would_undo_deletions(const struct region_sync *y, struct span gossip)
+bool region_sync_gossip_would_resurrect_keys(const struct region_sync *sync, struct span gossip)
 {
-    const struct region_state *s = *y->state;
+    const struct region_state *s = *sync->state;
     struct region_table t, next;
     struct arena arena;
     bool loses = false;
-    arena_open_small(&arena, y->alloc);
+    arena_open_small(&arena, sync->alloc);
     bool readable = s && regions_gossip_decode_tables(gossip, &arena, &t, &next);
     for (size_t i = 0; readable && !loses && i < s->rows.n; i++) {
-        const struct row *row = &s->rows.items[i];
+        const struct writer_state *row = &s->rows.items[i];
         const struct region_retired_writer *e =
             region_find_retired_writer_id(&t, row->group, row->origin);
         loses = !row->fate && region_find_by_writer_id(&t, row->origin) < 0 &&
@@ -135,7 +136,7 @@ static struct history_position own_tail(const struct region_sync *y, uint32_t gr
     const struct region_state *s = *y->state;
     return (
         struct history_position){ region_vector_get(&s->groups[group].applied, s->table->origin),
-                                  region_get_hash_of_applied_records(s, group, s->table->origin) };
+                                  region_get_applied_chain_hash(s, group, s->table->origin) };
 }
 
 /* Whether a region's copy of our stream matches our own history. BRANCH_UNKNOWN means that a fork
@@ -147,11 +148,11 @@ static enum branch branch_of(const struct region_sync *y, const struct report *r
     const struct region_state *s = *y->state;
     uint64_t origin = s->table->origin, chain;
     if (r->tail.number > own_tail(y, r->group).number ||
-        sync_history_hash_differs_from_local(y, r->group, origin, r->tail))
+        sync_chain_hash_mismatch(y, r->group, origin, r->tail))
         return BRANCH_OTHER;
     bool unknown = s->table->renewing == REGION_END_FORKED &&
                    r->tail.number > region_vector_get(&s->groups[r->group].stable, origin) &&
-                   !sync_lookup_history_hash(y, r->group, origin, r->tail.number, &chain);
+                   !sync_lookup_chain_hash(y, r->group, origin, r->tail.number, &chain);
     return unknown ? BRANCH_UNKNOWN : BRANCH_OURS;
 }
 
@@ -225,7 +226,7 @@ static void end_group(struct region_sync *y, struct bisection *b)
         regions_are_all_upgraded(t))
         e->uncertain = 1;
     if (b->common != e->last.number)
-        sync_lookup_history_hash(y, b->group, t->origin, b->common, &e->common.chain);
+        sync_lookup_chain_hash(y, b->group, t->origin, b->common, &e->common.chain);
     if (own_tail(y, b->group).number > b->common)
         e->rewinds =
             UINT32_C(1) << region_find_index_by_name(&t->next.table, regions_local_name(t));
@@ -261,7 +262,7 @@ static void narrow_bisection(struct region_sync *y, struct bisection *b)
     uint64_t number = next_probe(b, y->exchange.serial), theirs = decoder_read_u64(&y->exchange.in),
              ours;
     uint64_t stable = region_vector_get(&s->groups[b->group].stable, s->table->origin);
-    bool known = sync_lookup_history_hash(y, b->group, s->table->origin, number, &ours) && theirs;
+    bool known = sync_lookup_chain_hash(y, b->group, s->table->origin, number, &ours) && theirs;
     if (known && ours != theirs) {
         b->high = number - 1;
         b->diverged = true;
@@ -302,20 +303,22 @@ static void bisect(struct region_sync *y, struct bisection *b)
     y->duty_ms = y->now_ms + SYNC_RETRY_MS;
 }
 
-bool region_run_writer_id_change_step(struct region_sync *y)
+bool region_run_writer_id_change_step(struct region_sync *sync)
 {
-    const struct regions *t = (*y->state)->table;
-    struct bisection *b = &y->bisection;
-    anti_entropy_close(y);
+    const struct regions *t = (*sync->state)->table;
+    struct bisection *b = &sync->bisection;
+    anti_entropy_close(sync);
     if (t->reissuing)
-        return region_rereplication_step(y);
-    region_rereplication_stop(y);
+        return region_rereplication_step(sync);
+    region_rereplication_stop(sync);
     if (!regions_proposed_table(t))
-        sync_propose_region_table_change(y, (struct region_change){ .kind = REGION_CHANGE_RENEW });
-    if (!region_new_writer_id_is_confirmed(t) || y->exchange.waits || y->now_ms < y->duty_ms)
+        sync_propose_region_table_change(sync,
+                                         (struct region_change){ .kind = REGION_CHANGE_RENEW });
+    if (!region_new_writer_id_is_confirmed(t) || sync->exchange.waits ||
+        sync->now_ms < sync->duty_ms)
         return false;
     if (b->version != t->version)
         *b = (struct bisection){ .version = t->version, .group = 1 };
-    bisect(y, b);
+    bisect(sync, b);
     return false;
 }

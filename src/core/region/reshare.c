@@ -18,7 +18,7 @@
 #include "core/region/typed.h"
 
 const struct region_prefix_rule *region_entry_find_prefix_rule(const struct region_state *s,
-                                                               const struct entry *e)
+                                                               const struct region_entry *e)
 {
     if (e->space == REGION_PART)
         return region_find_prefix_rule_for_key(s->table, crdt_key_from_part_name(e->key));
@@ -26,14 +26,14 @@ const struct region_prefix_rule *region_entry_find_prefix_rule(const struct regi
 }
 
 bool region_entry_predates_prefix_rule(const struct region_state *s, uint32_t group,
-                                       const struct entry *e)
+                                       const struct region_entry *e)
 {
     const struct region_prefix_rule *rule =
         state_table(s)->cut ? region_entry_find_prefix_rule(s, e) : NULL;
     return rule && rule->since && (e->hlc <= rule->since || group != rule->group);
 }
 
-bool region_key_was_local_before_sharing(const struct region_state *s, const struct entry *e)
+bool region_entry_predates_replication(const struct region_state *s, const struct region_entry *e)
 {
     if (!s->failover_rules || e->fate != FATE_UNSTAMPED || e->space != REGION_KEY ||
         e->there != THERE_VALUE || keys_is_reserved(e->key))
@@ -48,17 +48,18 @@ bool region_key_was_local_before_sharing(const struct region_state *s, const str
             (!rule->previous_group && !span_equal(rule->founder, regions_local_name(s->table))));
 }
 
-bool region_entry_synced_under_old_prefix_rule(const struct region_state *s, const struct entry *e)
+bool region_entry_replicated_under_old_rule(const struct region_state *s,
+                                            const struct region_entry *e)
 {
     const struct region_prefix_rule *rule =
         e->fate == FATE_UNSTAMPED && e->hlc ? region_entry_find_prefix_rule(s, e) : NULL;
-    return rule && e->hlc <= rule->since && !region_key_was_local_before_sharing(s, e);
+    return rule && e->hlc <= rule->since && !region_entry_predates_replication(s, e);
 }
 
 /* ---- failures during the copy ---- */
 
 static bool is_copy(const struct region_state *s, const struct region_prefix_rule *rule,
-                    const struct entry *e)
+                    const struct region_entry *e)
 {
     return region_has_copy_recovery(s) && rule && rule->previous_group && e->hlc == rule->since + 1;
 }
@@ -71,29 +72,30 @@ static bool has_failed_since(const struct region_table *t, struct span name, uin
     return false;
 }
 
-bool region_losing_entry_is_redundant_copy(const struct region_state *s, const struct entry *lost,
-                                           const struct entry *won)
+bool region_conflict_loser_is_duplicate(const struct region_state *s,
+                                        const struct region_entry *loser,
+                                        const struct region_entry *winner)
 {
-    const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, lost);
-    if (is_copy(s, rule, lost))
-        return won->there && won->hlc > lost->hlc;
-    /* The rule may have changed a second time while this region was removed, so `lost` may be a
+    const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, loser);
+    if (is_copy(s, rule, loser))
+        return winner->there && winner->hlc > loser->hlc;
+    /* The rule may have changed a second time while this region was removed, so `loser` may be a
      * copy that we made for the previous rule. Such a copy is redundant if that rule's fallback
      * region (`heir`) has not failed since, because that region then finished the copying in our
      * place. */
     const struct region_table *former = &s->table->former.table;
     const struct region_prefix_rule *was =
         rule ? region_get_prefix_rule(former, rule->prefix) : NULL;
-    return was && is_copy(s, was, lost) && region_find_index_by_name(former, was->heir) >= 0 &&
+    return was && is_copy(s, was, loser) && region_find_index_by_name(former, was->heir) >= 0 &&
            !has_failed_since(state_table(s), was->heir, former->epoch);
 }
 
-bool region_copied_entry_is_older_than_local(const struct region_state *s, const struct entry *copy,
-                                             const struct entry *here)
+bool region_resent_entry_is_stale(const struct region_state *s, const struct region_entry *resent,
+                                  const struct region_entry *local)
 {
-    return region_entry_synced_under_old_prefix_rule(s, here) &&
-           is_copy(s, region_entry_find_prefix_rule(s, copy), copy) &&
-           copy->time_ms < here->time_ms;
+    return region_entry_replicated_under_old_rule(s, local) &&
+           is_copy(s, region_entry_find_prefix_rule(s, resent), resent) &&
+           resent->time_ms < local->time_ms;
 }
 
 /* After a rule change, one region replicates the prefix's existing keys again. Returns the writer
@@ -107,7 +109,8 @@ static uint64_t find_copier(const struct regions *r, const struct region_prefix_
     return 0;
 }
 
-bool region_copy_is_doubtful(const struct region_state *s, const struct region_prefix_rule *rule)
+bool region_prefix_data_may_be_from_backup(const struct region_state *s,
+                                           const struct region_prefix_rule *rule)
 {
     const struct region_table *t = state_table(s);
     uint64_t copier = find_copier(s->table, rule);
@@ -121,7 +124,7 @@ bool region_copy_is_doubtful(const struct region_state *s, const struct region_p
     return false;
 }
 
-uint64_t region_last_confirmed_rule_change_time(const struct region_state *s)
+uint64_t region_last_acked_rule_change_time(const struct region_state *s)
 {
     const struct region_table *next = regions_proposed_table(s->table);
     if (!region_self_is_in_replication_group(s, AUTH_GROUP))
@@ -132,12 +135,13 @@ uint64_t region_last_confirmed_rule_change_time(const struct region_state *s)
 /* Stops writes to shared keys if the table has a rule change that this region does not remember
  * confirming. Every region confirms every rule change, so our disk must have been rolled back. If
  * we kept writing, we could replicate outdated keys before the fork is noticed. */
-void region_detect_forgotten_rule_change(struct region_state *s, uint64_t confirmed, int64_t now_ms)
+void region_freeze_writes_if_disk_rolled_back(struct region_state *s, uint64_t last_acked_time,
+                                              int64_t now_ms)
 {
     const struct region_table *t = state_table(s);
     for (const struct region_prefix_rule *rule = t->rules; rule < t->rules + t->n_rules; rule++)
         if (region_has_copy_recovery(s) && !s->table->renewing && rule->previous_group &&
-            rule->since > confirmed && region_self_is_in_replication_group(s, rule->group))
+            rule->since > last_acked_time && region_self_is_in_replication_group(s, rule->group))
             region_table_freeze_writes(s->table, REGION_END_FORKED, now_ms);
 }
 
@@ -151,7 +155,7 @@ static bool founder_has_newer_keys(const struct region_state *s,
     const struct region_table *t = state_table(s);
     if (!region_has_copy_recovery(s) ||
         !region_is_in_replication_group(t, rule->founder, rule->group) ||
-        region_copy_is_doubtful(s, rule))
+        region_prefix_data_may_be_from_backup(s, rule))
         return false;
     for (size_t i = t->n_ended; i-- > 0 && !span_equal(t->ended[i].name, rule->founder);)
         if (span_equal(t->ended[i].name, regions_local_name(s->table)))
@@ -161,15 +165,15 @@ static bool founder_has_newer_keys(const struct region_state *s,
 
 /* ---- keys of a backup that predates the sharing of their prefix ---- */
 
-void region_sync_on_backup_restored(struct region_sync *y)
+void region_sync_on_backup_restored(struct region_sync *sync)
 {
-    const struct region_state *s = *y->state;
+    const struct region_state *s = *sync->state;
     if (!region_self_is_in_replication_group(s, AUTH_GROUP) || s->table->renewing ||
         s->table->joining.n)
         return;
-    y->backup.revision = (uint64_t)kv_revision(s->kv);
-    y->backup.epoch = state_table(s)->epoch;
-    y->backup.origin = s->table->origin;
+    sync->backup.revision = (uint64_t)kv_revision(s->kv);
+    sync->backup.epoch = state_table(s)->epoch;
+    sync->backup.origin = s->table->origin;
 }
 
 static struct backup_note stored_backup(const struct region_state *s)
@@ -181,15 +185,15 @@ static struct backup_note stored_backup(const struct region_state *s)
     return good ? b : (struct backup_note){ 0 };
 }
 
-bool region_sync_encode_backup_restore_marker(struct region_sync *y, struct buf *out)
+bool region_sync_encode_backup_restore_marker(struct region_sync *sync, struct buf *out)
 {
-    if (y->backup.revision && stored_backup(*y->state).revision == y->backup.revision)
-        y->backup = (struct backup_note){ 0 };
-    if (!y->backup.revision)
+    if (sync->backup.revision && stored_backup(*sync->state).revision == sync->backup.revision)
+        sync->backup = (struct backup_note){ 0 };
+    if (!sync->backup.revision)
         return false;
-    buf_u64(out, y->backup.revision);
-    buf_u64(out, y->backup.epoch);
-    buf_u64(out, y->backup.origin);
+    buf_u64(out, sync->backup.revision);
+    buf_u64(out, sync->backup.epoch);
+    buf_u64(out, sync->backup.origin);
     return true;
 }
 
@@ -222,41 +226,42 @@ static bool restore_is_only_failure(const struct region_state *s, struct backup_
 /* When a region is removed, all records of a group in which it was alone are discarded. That
  * includes writes to a prefix that had since moved to another group. Those writes are not lost if
  * their writer had already copied the prefix there. */
-bool region_entry_was_copied_by_its_writer(const struct region_state *s, const struct entry *e)
+bool region_entry_was_resent_after_rule_change(const struct region_state *s,
+                                               const struct region_entry *e)
 {
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, e);
     return s->table->restore_rules && e->fate == FATE_REVIEW && rule && rule->previous_group &&
            e->hlc <= rule->since && find_copier(s->table, rule) == e->origin;
 }
 
-bool region_value_is_from_stale_backup(const struct region_sync *y, const struct entry *e)
+bool region_value_is_from_stale_backup(const struct region_sync *sync, const struct region_entry *e)
 {
-    const struct region_state *s = *y->state;
-    struct backup_note backup = y->backup.revision ? y->backup : stored_backup(s);
+    const struct region_state *s = *sync->state;
+    struct backup_note backup = sync->backup.revision ? sync->backup : stored_backup(s);
     const struct kv_version *v =
         backup.revision && e->space == REGION_KEY ? kv_get(s->kv, e->key, 0) : NULL;
     if (!v || (uint64_t)v->mod_revision > backup.revision)
         return false;
-    struct entry here = region_entry_from_kv_version(s, v);
-    if (region_entry_was_copied_by_its_writer(s, &here))
+    struct region_entry here = region_entry_from_kv_version(s, v);
+    if (region_entry_was_resent_after_rule_change(s, &here))
         return true;
-    return region_key_was_local_before_sharing(s, &here) &&
+    return region_entry_predates_replication(s, &here) &&
            restore_is_only_failure(s, backup, region_entry_find_prefix_rule(s, &here));
 }
 
 /* ---- commands ---- */
 
-void region_save_late_write_as_conflict(struct region_state *s, const struct entry *late)
+void region_save_late_write_as_conflict(struct region_state *s, const struct region_entry *late)
 {
     uint32_t group = region_entry_group_id(s, late);
-    struct entry here = region_entry_find(s, late->space, late->key);
+    struct region_entry here = region_entry_find(s, late->space, late->key);
     if (region_self_is_in_replication_group(s, group))
         conflict_add(s, group, late, &here, "moved");
 }
 
 static void regroup_item(struct region_state *s, struct non_kv_item *x)
 {
-    struct entry e = region_entry_from_non_kv_item(s, x);
+    struct region_entry e = region_entry_from_non_kv_item(s, x);
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, &e);
     if (!rule || (e.space == REGION_PART) != (rule->type != REGION_TYPE_LAST) ||
         (e.fate == FATE_UNSTAMPED && e.there == THERE_DELETED))
@@ -284,14 +289,14 @@ static bool is_settled(const struct region_state *s, const struct region_prefix_
            (!region_is_catching_up(s, rule->group) && region_is_initial_sync_done(s->table, rule));
 }
 
-static bool is_leftover(const struct region_state *s, const struct entry *e)
+static bool is_leftover(const struct region_state *s, const struct region_entry *e)
 {
     const struct region_prefix_rule *rule =
         e->fate && e->hlc ? region_entry_find_prefix_rule(s, e) : NULL;
     return rule && rule->since && is_settled(s, rule);
 }
 
-bool region_entry_is_unknown_to_replication(const struct region_state *s, const struct entry *e)
+bool region_entry_is_untracked(const struct region_state *s, const struct region_entry *e)
 {
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, e);
     if (!rule || e->space != REGION_KEY || e->there != THERE_VALUE || keys_is_reserved(e->key))
@@ -302,18 +307,18 @@ bool region_entry_is_unknown_to_replication(const struct region_state *s, const 
 void prefix_rule_delete_leftover_key(struct region_state *s, uint8_t space, struct span key,
                                      bool outdated, int64_t now_ms)
 {
-    struct entry here = region_entry_find(s, space, key);
-    struct entry none = { .key = key, .space = space, .time_ms = now_ms };
-    bool stray = s->failover_rules && region_entry_is_unknown_to_replication(s, &here);
+    struct region_entry here = region_entry_find(s, space, key);
+    struct region_entry none = { .key = key, .space = space, .time_ms = now_ms };
+    bool stray = s->failover_rules && region_entry_is_untracked(s, &here);
     if (!stray && !is_leftover(s, &here))
         return;
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, &here);
     bool listed = region_self_is_in_replication_group(s, rule->group);
     region_entry_store(s, rule->group, &none);
-    if (outdated && region_key_was_local_before_sharing(s, &here))
+    if (outdated && region_entry_predates_replication(s, &here))
         return;
     if ((listed && !founder_has_newer_keys(s, rule)) ||
-        !region_entry_synced_under_old_prefix_rule(s, &here))
+        !region_entry_replicated_under_old_rule(s, &here))
         conflict_add(s, rule->group, &here, &none, NULL);
     s->counts.repaired += stray && listed && !region_is_catching_up(s, rule->group);
 }
@@ -337,42 +342,43 @@ static bool peers_are_frozen(const struct region_sync *y, uint32_t group,
     return true;
 }
 
-void prefix_rule_activate_next_if_ready(struct region_sync *y)
+void prefix_rule_activate_next_if_ready(struct region_sync *sync)
 {
-    const struct region_state *s = *y->state;
+    const struct region_state *s = *sync->state;
     const struct region_table *t = state_table(s);
     if (!t->target.prefix.len || !span_equal(t->target.founder, regions_local_name(s->table)))
         return;
     uint32_t group = region_find_prefix_rule_for_key(s->table, t->target.prefix)->group;
     if (region_is_catching_up(s, group) ||
-        !peers_are_frozen(y, group, &(struct region_vector){ 0 }))
+        !peers_are_frozen(sync, group, &(struct region_vector){ 0 }))
         return;
     /* Before the rule changes, the peers must have applied all records that we have. Compare them
      * with a snapshot of our version vector, taken once per table version. They might never reach
      * the live vector, because the group's other prefixes are still being written. */
-    if (y->frozen_epoch != t->epoch)
-        region_vector_copy(&y->frozen, y->alloc, &s->groups[group].applied);
-    y->frozen_epoch = t->epoch;
-    if (!peers_are_frozen(y, group, &y->frozen) ||
-        region_clock_skew_wait_ms(s, s->last_hlc, y->wall_ms))
+    if (sync->frozen_epoch != t->epoch)
+        region_vector_copy(&sync->frozen, sync->alloc, &s->groups[group].applied);
+    sync->frozen_epoch = t->epoch;
+    if (!peers_are_frozen(sync, group, &sync->frozen) ||
+        region_clock_skew_wait_ms(s, s->last_hlc, sync->wall_ms))
         return;
     struct region_change c = { .kind = REGION_CHANGE_SWITCH, .id = s->last_hlc };
-    region_change_encode(&c, sync_get_scratch_buffer(y));
-    sync_propose(y, (struct region_command){
-                        .kind = REGION_DO_CHANGE, .chain = t->epoch, .bytes = buf_all(&y->bytes) });
+    region_change_encode(&c, sync_get_scratch_buffer(sync));
+    sync_propose(sync, (struct region_command){ .kind = REGION_DO_CHANGE,
+                                                .chain = t->epoch,
+                                                .bytes = buf_all(&sync->bytes) });
 }
 
-void prefix_rule_change_cleanup_stop(struct region_sync *y)
+void prefix_rule_change_cleanup_stop(struct region_sync *sync)
 {
-    region_snapshot_close(y->sweep.pin);
-    y->sweep = (struct sweep){ 0 };
+    region_snapshot_close(sync->sweep.pin);
+    sync->sweep = (struct sweep){ 0 };
 }
 
-static bool visit_leftover(void *context, const struct entry *e)
+static bool visit_leftover(void *context, const struct region_entry *e)
 {
     struct region_sync *y = context;
     const struct region_state *s = *y->state;
-    if (is_leftover(s, e) || (s->failover_rules && region_entry_is_unknown_to_replication(s, e))) {
+    if (is_leftover(s, e) || (s->failover_rules && region_entry_is_untracked(s, e))) {
         y->sweep.found = true;
         sync_propose(y, (struct region_command){ .kind = REGION_DO_LEFTOVER,
                                                  .flag = region_value_is_from_stale_backup(y, e),
@@ -397,14 +403,14 @@ static uint32_t settled_groups(const struct region_state *s)
     return changed & ~unsettled;
 }
 
-bool prefix_rule_change_cleanup_step(struct region_sync *y)
+bool prefix_rule_change_cleanup_step(struct region_sync *sync)
 {
-    struct region_state *s = *y->state;
-    struct sweep *w = &y->sweep;
+    struct region_state *s = *sync->state;
+    struct sweep *w = &sync->sweep;
     if (!state_table(s)->cut)
         return false;
     if (w->version != s->table->version || (w->pin && !region_snapshot_is_valid(w->pin)))
-        prefix_rule_change_cleanup_stop(y);
+        prefix_rule_change_cleanup_stop(sync);
     w->version = s->table->version;
     uint32_t settled = settled_groups(s), due = settled & ~w->done;
     if (!w->pin && !due)
@@ -414,7 +420,7 @@ bool prefix_rule_change_cleanup_step(struct region_sync *y)
         w->found = false;
     }
     uint32_t bit = UINT32_C(1) << (w->pin->group - 1);
-    if (settled & bit && region_snapshot_scan_step(w->pin, visit_leftover, y))
+    if (settled & bit && region_snapshot_scan_step(w->pin, visit_leftover, sync))
         return true;
     w->done |= w->found ? 0 : settled & bit;
     region_snapshot_close(w->pin);

@@ -27,13 +27,13 @@ static bool is_reported(const struct region_sync *y, uint32_t group, struct regi
     return false;
 }
 
-uint64_t region_sync_max_replicated_hlc(const struct region_sync *y)
+uint64_t region_sync_max_replicated_hlc(const struct region_sync *sync)
 {
-    const struct region_state *s = *y->state;
+    const struct region_state *s = *sync->state;
     uint64_t floor = 0;
-    for (size_t i = 0; i < y->peers.n; i++)
+    for (size_t i = 0; i < sync->peers.n; i++)
         for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
-            const struct peer *p = y->peers.items[i];
+            const struct peer *p = sync->peers.items[i];
             if (p->groups[group].told && p->groups[group].heads.last_hlc > floor &&
                 region_is_in_replication_group(state_table(s), name_of(&p->name), group))
                 floor = p->groups[group].heads.last_hlc;
@@ -113,30 +113,30 @@ static bool floor_is_complete(const struct region_sync *y,
     return true;
 }
 
-enum restamp_step clock_correction_next_step(struct region_sync *y,
-                                             const struct writer_final_position *endings,
+enum restamp_step clock_correction_next_step(struct region_sync *sync,
+                                             const struct writer_final_position *positions,
                                              uint64_t *valid_hlc)
 {
     /* The wait needs a timeout, because some missing records can arrive only through anti-entropy,
      * which does not run during a restamp. */
     enum { PATIENCE_MS = 10000 };
-    const struct region_state *s = *y->state;
-    struct restamp *r = &y->restamp;
+    const struct region_state *s = *sync->state;
+    struct restamp *r = &sync->restamp;
     if (r->version != s->table->version) {
         r->version = s->table->version;
-        r->since_ms = y->now_ms;
+        r->since_ms = sync->now_ms;
         r->hlc = 0;
     }
-    *valid_hlc = region_sync_max_replicated_hlc(y);
-    if (!r->hlc && floor_is_complete(y, endings, is_caught_up(y, r->since_ms))) {
+    *valid_hlc = region_sync_max_replicated_hlc(sync);
+    if (!r->hlc && floor_is_complete(sync, positions, is_caught_up(sync, r->since_ms))) {
         r->hlc = *valid_hlc > state_table(s)->cut ? *valid_hlc : state_table(s)->cut;
-        r->since_ms = y->now_ms;
+        r->since_ms = sync->now_ms;
     }
     if (!r->hlc)
         *valid_hlc = s->last_hlc;
-    if (r->hlc && (!s->clock_rules || is_caught_up(y, r->since_ms)))
+    if (r->hlc && (!s->clock_rules || is_caught_up(sync, r->since_ms)))
         return RESTAMP_SWITCH;
-    if (y->now_ms - r->since_ms <= PATIENCE_MS)
+    if (sync->now_ms - r->since_ms <= PATIENCE_MS)
         return RESTAMP_WAIT;
     return s->cancels_restamps ? RESTAMP_CANCEL : RESTAMP_SWITCH;
 }
@@ -172,47 +172,47 @@ static void free_write(struct tree_node *node, void *alloc)
     mem_free(alloc, w, sizeof(*w) + w->key_len);
 }
 
-void clock_correction_enqueue_write(struct region_sync *y, const struct entry *e)
+void clock_correction_enqueue_write(struct region_sync *sync, const struct region_entry *e)
 {
     static const struct tree_type type = { compare_writes, NULL };
-    struct queued_write *w = mem_alloc(y->alloc, sizeof(*w) + e->key.len);
+    struct queued_write *w = mem_alloc(sync->alloc, sizeof(*w) + e->key.len);
     *w = (struct queued_write){
         .hlc = e->hlc, .is_marker = entry_is_marker(e), .space = e->space, .key_len = e->key.len
     };
     memcpy(w->key, e->key.data, e->key.len);
-    y->restamp.queue.type = &type;
-    if (tree_find(&y->restamp.queue, w))
-        free_write(&w->node, y->alloc);
+    sync->restamp.queue.type = &type;
+    if (tree_find(&sync->restamp.queue, w))
+        free_write(&w->node, sync->alloc);
     else
-        tree_insert(&y->restamp.queue, w, &w->node);
+        tree_insert(&sync->restamp.queue, w, &w->node);
 }
 
-bool clock_correction_propose_queued_writes(struct region_sync *y)
+bool clock_correction_propose_queued_writes(struct region_sync *sync)
 {
-    struct restamp *r = &y->restamp;
+    struct restamp *r = &sync->restamp;
     bool any = r->queue.root != NULL;
-    while (r->queue.root && y->pending < REGION_SYNC_WINDOW / 2) {
+    while (r->queue.root && sync->pending < REGION_SYNC_WINDOW / 2) {
         struct queued_write *w = (void *)tree_remove(&r->queue, tree_first(&r->queue));
         /* If this leader does not know where the corrected timestamps start, it proposes the
          * current time. next_timestamp overrides that if the start was stored. */
         if (!r->hlc)
-            r->hlc = region_next_hlc(*y->state);
+            r->hlc = region_next_hlc(*sync->state);
         r->hlc += w->hlc != r->replaced_hlc;
         r->replaced_hlc = w->hlc;
-        sync_propose(y, (struct region_command){ .kind = REGION_DO_REISSUE,
-                                                 .number = w->space,
-                                                 .chain = w->hlc < r->hlc ? w->hlc : r->hlc,
-                                                 .bytes = span_of(w->key, w->key_len) });
-        free_write(&w->node, y->alloc);
+        sync_propose(sync, (struct region_command){ .kind = REGION_DO_REISSUE,
+                                                    .number = w->space,
+                                                    .chain = w->hlc < r->hlc ? w->hlc : r->hlc,
+                                                    .bytes = span_of(w->key, w->key_len) });
+        free_write(&w->node, sync->alloc);
     }
     return any;
 }
 
-void clock_correction_clear_write_queue(struct region_sync *y)
+void clock_correction_clear_write_queue(struct region_sync *sync)
 {
-    tree_walk(&y->restamp.queue, free_write, y->alloc);
-    y->restamp.queue.root = NULL;
-    y->restamp.replaced_hlc = 0;
+    tree_walk(&sync->restamp.queue, free_write, sync->alloc);
+    sync->restamp.queue.root = NULL;
+    sync->restamp.replaced_hlc = 0;
 }
 
 /* ---- the state machine ---- */
@@ -229,10 +229,10 @@ static uint64_t next_timestamp(struct regions *r, uint64_t old, uint64_t propose
     return old < r->restamp_hlc ? old : r->restamp_hlc;
 }
 
-bool clock_correction_set_entry_timestamp(struct region_state *s, uint32_t group, struct entry *e,
-                                          uint64_t hlc, int64_t now_ms)
+bool clock_correction_set_entry_timestamp(struct region_state *s, uint32_t group,
+                                          struct region_entry *e, uint64_t hlc, int64_t now_ms)
 {
-    struct entry rival;
+    struct region_entry rival;
     if (!s->clock_rules || !hlc) {
         e->hlc = region_next_hlc(s);
         return true;

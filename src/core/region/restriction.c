@@ -382,7 +382,7 @@ static const struct field *fields_end(const struct region_state *s)
 
 /* ---- records ---- */
 
-static enum record_kind kind_of(const struct region_state *s, const struct entry *e)
+static enum record_kind kind_of(const struct region_state *s, const struct region_entry *e)
 {
     if (e->space != REGION_KEY)
         return OTHER;
@@ -398,9 +398,9 @@ static enum record_kind kind_of(const struct region_state *s, const struct entry
     return keyring_is_transit_key(e->key) ? TRANSIT : OTHER;
 }
 
-bool acl_restriction_applies_to_key(const struct region_state *s, struct span key)
+bool acl_revocations_are_tracked_for_key(const struct region_state *s, struct span key)
 {
-    return kind_of(s, &(struct entry){ .key = key }) != OTHER;
+    return kind_of(s, &(struct region_entry){ .key = key }) != OTHER;
 }
 
 static json_t *read_object(struct span text)
@@ -420,7 +420,8 @@ static json_t *read_settings(struct span ring, struct arena *arena)
                : json_pack("{sssb}", "type", "aes256-gcm96", "deletion_allowed", keys.deletable);
 }
 
-static json_t *read_record(const struct region_state *s, const struct entry *e, struct arena *arena)
+static json_t *read_record(const struct region_state *s, const struct region_entry *e,
+                           struct arena *arena)
 {
     enum record_kind kind = kind_of(s, e);
     struct bearer_role role;
@@ -438,7 +439,7 @@ static json_t *read_record(const struct region_state *s, const struct entry *e, 
 
 /* Returns the built-in default record that applies before the key's first write, if the key has
  * one. */
-static json_t *default_record(const struct region_state *s, const struct entry *e)
+static json_t *default_record(const struct region_state *s, const struct region_entry *e)
 {
     if (span_is(e->key, RESTRICTION_DEFAULT_POLICY))
         return policy_normalize(span_text(policy_default));
@@ -453,7 +454,7 @@ static struct span encode(json_t *object, struct arena *arena)
     return arena_take(arena, &b);
 }
 
-static void write_restricted(const struct region_state *s, struct entry *e, json_t *record,
+static void write_restricted(const struct region_state *s, struct region_entry *e, json_t *record,
                              struct arena *arena)
 {
     struct span value = encode(record, arena);
@@ -563,7 +564,7 @@ static bool repeat_changes(const struct region_state *s, enum record_kind kind, 
 {
     bool changed = false;
     if (kind == POLICY)
-        return policy_remove_access_revoked_by_edit(record, changes);
+        return policy_apply_revocations(record, changes);
     for (const struct field *f = fields; f < fields_end(s); f++) {
         json_t *one = json_object_get(changes, f->name);
         struct change c = { f, record, json_object_get(one, "old"), json_object_get(one, "new") };
@@ -573,9 +574,9 @@ static bool repeat_changes(const struct region_state *s, enum record_kind kind, 
            changed;
 }
 
-struct span acl_describe_access_removed_by_write(const struct region_state *s,
-                                                 const struct entry *before,
-                                                 const struct entry *after, struct arena *arena)
+struct span acl_restriction_from_write(const struct region_state *s,
+                                       const struct region_entry *before,
+                                       const struct region_entry *after, struct arena *arena)
 {
     json_t *is = read_record(s, after, arena);
     if (!is)
@@ -590,14 +591,14 @@ struct span acl_describe_access_removed_by_write(const struct region_state *s,
     return restriction;
 }
 
-bool revocation_marker_holds_acl_restriction(const struct region_state *s, const struct entry *e,
-                                             struct span text)
+bool revocation_marker_is_acl_restriction(const struct region_state *s,
+                                          const struct region_entry *e, struct span key_suffix)
 {
-    return kind_of(s, e) != OTHER && span_starts(text, SPAN("{"));
+    return kind_of(s, e) != OTHER && span_starts(key_suffix, SPAN("{"));
 }
 
-bool acl_restriction_apply(const struct region_state *s, struct entry *e, struct span restriction,
-                           struct arena *arena)
+bool acl_restriction_apply(const struct region_state *s, struct region_entry *e,
+                           struct span restriction, struct arena *arena)
 {
     json_t *record = read_record(s, e, arena), *changes = record ? read_object(restriction) : NULL;
     bool changed = changes && repeat_changes(s, kind_of(s, e), record, changes);
@@ -633,7 +634,7 @@ bool acl_restriction_is_violated(const struct region_state *s, struct acl_restri
 {
     if (c->entry->there == THERE_VALUE && kind_of(s, c->entry) == POLICY)
         return policy_violates(c, restriction);
-    struct entry copy = *c->entry;
+    struct region_entry copy = *c->entry;
     struct arena arena;
     arena_open_small(&arena, s->alloc);
     bool violated = acl_restriction_apply(s, &copy, restriction, &arena);

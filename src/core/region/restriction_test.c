@@ -11,17 +11,19 @@ struct merge {
     const char *before, *after, *other, *wanted;
 };
 
-static struct entry entry_of(const char *key, const char *members, struct arena *arena)
+static struct region_entry entry_of(const char *key, const char *members, struct arena *arena)
 {
     char *text = arena_format(arena, "{%s}", members);
     for (char *c = text; *c; c++)
         *c = *c == '\'' ? '"' : *c;
-    return (struct entry){ .key = span_text(key), .there = THERE_VALUE, .value = span_text(text) };
+    return (struct region_entry){ .key = span_text(key),
+                                  .there = THERE_VALUE,
+                                  .value = span_text(text) };
 }
 
 static struct region_state state = { .failover_rules = true };
 
-static bool violates(const struct entry *e, struct span restriction)
+static bool violates(const struct region_entry *e, struct span restriction)
 {
     struct acl_restriction_checker check = { .entry = e };
     bool violated = acl_restriction_is_violated(&state, &check, restriction);
@@ -37,9 +39,10 @@ static bool merges_at(const char *key, const struct merge *m)
     jsonr_use(&heap);
     state.alloc = &heap;
     arena_open(&arena, &heap);
-    struct entry before = entry_of(key, m->before, &arena), after = entry_of(key, m->after, &arena);
-    struct entry e = entry_of(key, m->other, &arena);
-    struct span restriction = acl_describe_access_removed_by_write(&state, &before, &after, &arena);
+    struct region_entry before = entry_of(key, m->before, &arena),
+                        after = entry_of(key, m->after, &arena);
+    struct region_entry e = entry_of(key, m->other, &arena);
+    struct span restriction = acl_restriction_from_write(&state, &before, &after, &arena);
     bool violated = violates(&e, restriction);
     bool changed = acl_restriction_apply(&state, &e, restriction, &arena);
     bool good = span_equal(e.value, entry_of(key, m->wanted, &arena).value) &&
@@ -186,9 +189,9 @@ TEST(region_restriction_check_parses_a_policy_once)
     alloc_heap(&heap);
     jsonr_use(&heap);
     struct span removal = SPAN("{\"a\":null}");
-    struct entry e = { .key = SPAN("confman/policy/p"),
-                       .there = THERE_VALUE,
-                       .value = SPAN("path \"a\" { policy = \"read\" }") };
+    struct region_entry e = { .key = SPAN("confman/policy/p"),
+                              .there = THERE_VALUE,
+                              .value = SPAN("path \"a\" { policy = \"read\" }") };
     struct acl_restriction_checker check = { .entry = &e };
     EXPECT(acl_restriction_is_violated(&state, &check, removal));
     e.value = SPAN("path \"b\" { policy = \"read\" }");

@@ -46,15 +46,15 @@ bool region_is_revocation_marker(struct span key)
     return span_starts(key, keys_prefix(KEYS_REVOCATION));
 }
 
-static bool is_secret(const struct entry *e)
+static bool is_secret(const struct region_entry *e)
 {
     return e->space == REGION_KEY && keys_find_reserved_prefix(e->key) == KEYS_SECRET;
 }
 
 static bool is_tracked(const struct region_state *s, uint8_t space, struct span key)
 {
-    return grants_are_tracked_for_key(space, key) ||
-           (space == REGION_KEY && acl_restriction_applies_to_key(s, key));
+    return region_key_can_hold_grants(space, key) ||
+           (space == REGION_KEY && acl_revocations_are_tracked_for_key(s, key));
 }
 
 static bool marker_read(const struct non_kv_item *x, struct marker *out)
@@ -71,8 +71,8 @@ static bool marker_read(const struct non_kv_item *x, struct marker *out)
 
 static bool is_restriction(const struct region_state *s, const struct marker *m)
 {
-    struct entry e = { .space = m->space, .key = m->key };
-    return s->vault_rules && revocation_marker_holds_acl_restriction(s, &e, m->replacement);
+    struct region_entry e = { .space = m->space, .key = m->key };
+    return s->vault_rules && revocation_marker_is_acl_restriction(s, &e, m->replacement);
 }
 
 static void write_marker_prefix(uint8_t space, struct span key, struct buf *out)
@@ -102,7 +102,8 @@ static void find_markers(const struct region_state *s, uint8_t space, struct spa
     buf_close(&prefix);
 }
 
-static void find_markers_for(const struct region_state *s, const struct entry *e, struct items *out)
+static void find_markers_for(const struct region_state *s, const struct region_entry *e,
+                             struct items *out)
 {
     struct arena arena;
     find_markers(s, e->space, e->key, NULL, out);
@@ -115,7 +116,7 @@ static void find_markers_for(const struct region_state *s, const struct entry *e
     arena_close(&arena);
 }
 
-bool deletion_has_revocation_marker(const struct region_state *s, const struct entry *e)
+bool deletion_has_revocation_marker(const struct region_state *s, const struct region_entry *e)
 {
     struct items found = { 0 };
     if (is_tracked(s, e->space, e->key))
@@ -128,7 +129,7 @@ bool deletion_has_revocation_marker(const struct region_state *s, const struct e
     return deletes;
 }
 
-struct span revocation_get_deleted_user(const struct region_state *s, const struct entry *e)
+struct span revocation_get_deleted_user(const struct region_state *s, const struct region_entry *e)
 {
     const struct non_kv_item *x =
         entry_is_marker(e) ? non_kv_item_find(s, REGION_KEY, e->key) : NULL;
@@ -158,7 +159,7 @@ static void add_marker(struct region_state *s, const struct marker *m)
 
 struct change {
     struct region_state *state;
-    const struct entry *entry;
+    const struct region_entry *entry;
 };
 
 /* Call when a write gives `e` the grant `id`. If that grant was revoked earlier, adds a REGRANTED
@@ -168,7 +169,7 @@ struct change {
  * Two kinds of marker are kept. The marker of a deleted role still applies to other users. The
  * marker for the deletion of `e` itself keeps the recreated entry from getting its old password or
  * keys back. */
-static void note_grant(struct region_state *s, const struct entry *e, uint64_t id)
+static void note_grant(struct region_state *s, const struct region_entry *e, uint64_t id)
 {
     struct items found = { 0 };
     find_markers(s, e->space, e->key, &id, &found);
@@ -201,8 +202,8 @@ static void on_grant_changed(void *context, uint64_t id, bool revoked, struct sp
  * A write that relaxes an earlier restriction adds a REGRANTED marker. The earlier marker is kept,
  * because it may also restrict other fields, which must stay restricted if this region is
  * expelled. */
-static void note_restrictions(struct region_state *s, const struct entry *before,
-                              const struct entry *after, struct arena *arena)
+static void note_restrictions(struct region_state *s, const struct region_entry *before,
+                              const struct region_entry *after, struct arena *arena)
 {
     struct items found = { 0 };
     struct marker m;
@@ -217,7 +218,7 @@ static void note_restrictions(struct region_state *s, const struct entry *before
     acl_restriction_reset_checker(&was);
     acl_restriction_reset_checker(&is);
     m = (struct marker){ after->space, after->key, __builtin_bswap64(after->hlc),
-                         acl_describe_access_removed_by_write(s, before, after, arena) };
+                         acl_restriction_from_write(s, before, after, arena) };
     if (m.replacement.len)
         add_marker(s, &m);
     m.key = mount_revocation_marker_key(s, after, arena);
@@ -235,8 +236,8 @@ static void add_parent_marker(struct region_state *s, struct revocation_parent p
     s->markers.items[0] = name;
 }
 
-void revocation_on_local_write(struct region_state *s, const struct entry *before,
-                               const struct entry *after)
+void revocation_on_local_write(struct region_state *s, const struct region_entry *before,
+                               const struct region_entry *after)
 {
     struct arena arena;
     struct revocation_parent mount;
@@ -251,7 +252,7 @@ void revocation_on_local_write(struct region_state *s, const struct entry *befor
         after->there == THERE_DELETED)
         add_marker(s, &(struct marker){ REGION_KEY, after->key,
                                         grant_id_for_secret_settings(before, &arena), SPAN_NONE });
-    if (s->cascade_rules && revocation_did_write_disable_mount(s, after, &arena, &mount))
+    if (s->cascade_rules && revocation_write_disabled_mount(s, after, &arena, &mount))
         add_parent_marker(s, mount);
     arena_close(&arena);
 }
@@ -260,20 +261,22 @@ void revocation_on_local_write(struct region_state *s, const struct entry *befor
  * conflicts. Markers that do not fit follow in further records. */
 void region_write_auth_replication_record(struct region_state *s, uint64_t hlc,
                                           const struct region_op *ops, size_t n,
-                                          const struct region_write_info *about)
+                                          const struct region_write_info *write_info)
 {
-    struct region_write_info info = *about;
+    struct region_write_info info = *write_info;
     VEC(struct region_op) all = { 0 };
     size_t next = 0;
     do {
-        struct entry e = { .there = THERE_DELETED, .time_ms = info.time_ms, .author = info.author };
+        struct region_entry e = { .there = THERE_DELETED,
+                                  .time_ms = info.time_ms,
+                                  .author = info.author };
         region_set_entry_timestamp_and_record_id(s, AUTH_GROUP, hlc, &e);
         for (size_t bytes = 0; next < s->markers.n && all.n + n < REGION_OPS_MAX; next++) {
             e.key = s->markers.items[next];
             bytes += e.key.len;
             if (bytes > MARKER_BYTES_MAX && all.n + n > 0)
                 break;
-            non_kv_item_add(s, AUTH_GROUP, &e, region_entry_make_write_stamp(s, AUTH_GROUP, &e));
+            non_kv_item_add(s, AUTH_GROUP, &e, region_entry_make_kv_stamp(s, AUTH_GROUP, &e));
             VEC_PUSH(&all, s->alloc, region_op_from_entry(&e));
         }
         for (; n > 0; n--)
@@ -289,8 +292,8 @@ void region_write_auth_replication_record(struct region_state *s, uint64_t hlc,
 
 /* ---- enforcing markers ---- */
 
-static bool was_regranted(const struct region_state *s, const struct entry *e, uint64_t grant,
-                          uint64_t after_hlc)
+static bool was_regranted(const struct region_state *s, const struct region_entry *e,
+                          uint64_t grant, uint64_t after_hlc)
 {
     struct items found = { 0 };
     bool regranted = false;
@@ -304,8 +307,8 @@ static bool was_regranted(const struct region_state *s, const struct entry *e, u
 /* True if the writer of `e` certainly did not know of the revocation `marker`. `before` is
  * optional: it is our version vector as it was before the last record or anti-entropy run. If it
  * includes `e` but not the marker, `e` arrived first, so its writer cannot have seen the marker. */
-static bool was_unseen(const struct region_state *s, const struct entry *e,
-                       const struct entry *marker, const struct region_vector *before)
+static bool was_unseen(const struct region_state *s, const struct region_entry *e,
+                       const struct region_entry *marker, const struct region_vector *before)
 {
     if (e->hlc < marker->hlc)
         return true;
@@ -313,8 +316,8 @@ static bool was_unseen(const struct region_state *s, const struct entry *e,
         return false;
     if (before && entry_is_in_vector(e, before) && !entry_is_in_vector(marker, before))
         return true;
-    return region_entry_home_move_count(s, e) < region_entry_home_move_count(s, marker) ||
-           !entry_is_in_vector(marker, region_vector_seen_by_writer(s, AUTH_GROUP, e->origin));
+    return region_entry_home_generation(s, e) < region_entry_home_generation(s, marker) ||
+           !entry_is_in_vector(marker, region_writer_version_vector(s, AUTH_GROUP, e->origin));
 }
 
 /* True if the revocation `marker` must be enforced on `e`, because the writer of `e` may not have
@@ -326,8 +329,9 @@ static bool was_unseen(const struct region_state *s, const struct entry *e,
  *
  * Once all regions have the revocation, no such proof is required. The writer may then have dropped
  * the revocation marker, and so cannot leave a REGRANTED one. */
-static bool applies(const struct region_state *s, const struct entry *e, const struct entry *marker,
-                    uint64_t grant, const struct region_vector *before)
+static bool applies(const struct region_state *s, const struct region_entry *e,
+                    const struct region_entry *marker, uint64_t grant,
+                    const struct region_vector *before)
 {
     return was_unseen(s, e, marker, before) ||
            (e->origin != marker->origin &&
@@ -335,7 +339,7 @@ static bool applies(const struct region_state *s, const struct entry *e, const s
             !was_regranted(s, e, grant, marker->hlc));
 }
 
-static void find_parent_markers(const struct region_state *s, const struct entry *e,
+static void find_parent_markers(const struct region_state *s, const struct region_entry *e,
                                 struct items *out)
 {
     struct revocation_parent parents[PARENTS_MAX];
@@ -343,7 +347,7 @@ static void find_parent_markers(const struct region_state *s, const struct entry
     if (!s->cascade_rules || !s->tombstones)
         return;
     arena_open_small(&arena, s->alloc);
-    for (size_t i = revocation_find_parent_objects(e, &arena, parents); i-- > 0;)
+    for (size_t i = revocation_find_owning_mount_or_approle(e, &arena, parents); i-- > 0;)
         find_markers(s, REGION_KEY, parents[i].key, &parents[i].grant, out);
     arena_close(&arena);
 }
@@ -354,15 +358,15 @@ static void find_parent_markers(const struct region_state *s, const struct entry
  * When in doubt, returns false. An older release may have recreated the mount without leaving a
  * marker, and a wrong guess would delete its secrets. If anti-entropy copied `e` before its record
  * arrived, we cannot tell yet what the writer knew, so `e` is checked when the record arrives. */
-static bool is_orphan(const struct region_state *s, const struct entry *e,
-                      const struct region_vector *before, struct entry *cause)
+static bool is_orphan(const struct region_state *s, const struct region_entry *e,
+                      const struct region_vector *before, struct region_entry *cause)
 {
     struct items markers = { 0 };
     bool orphan = false;
     if (entry_is_in_vector(e, &s->groups[AUTH_GROUP].applied))
         find_parent_markers(s, e, &markers);
     for (size_t i = 0; !orphan && i < markers.list.n; i++) {
-        struct entry marker = region_entry_from_non_kv_item(s, markers.list.items[i]);
+        struct region_entry marker = region_entry_from_non_kv_item(s, markers.list.items[i]);
         orphan = !marker.fate && was_unseen(s, e, &marker, before);
         *cause = orphan ? marker : *cause;
     }
@@ -370,15 +374,16 @@ static bool is_orphan(const struct region_state *s, const struct entry *e,
     return orphan;
 }
 
-bool revocation_will_delete_winning_write(const struct region_state *s, const struct entry *lost,
-                                          const struct entry *won)
+bool revocation_overrides_conflict_winner(const struct region_state *s,
+                                          const struct region_entry *loser,
+                                          const struct region_entry *winner)
 {
     struct items markers = { 0 };
     bool deletes = false;
-    find_parent_markers(s, won, &markers);
+    find_parent_markers(s, winner, &markers);
     for (size_t i = 0; i < markers.list.n; i++) {
-        struct entry marker = region_entry_from_non_kv_item(s, markers.list.items[i]);
-        deletes = deletes || (marker.origin == lost->origin && marker.number >= lost->number);
+        struct region_entry marker = region_entry_from_non_kv_item(s, markers.list.items[i]);
+        deletes = deletes || (marker.origin == loser->origin && marker.number >= loser->number);
     }
     VEC_CLOSE(&markers.list, s->alloc);
     return deletes;
@@ -390,18 +395,18 @@ bool revocation_will_delete_winning_write(const struct region_state *s, const st
  *
  * The region that deleted the policy has written this key already. But its copy may have an older
  * text, or may have been discarded when that region was expelled. */
-static void reserve_policy_name(struct region_state *s, const struct entry *deletion,
+static void reserve_policy_name(struct region_state *s, const struct region_entry *deletion,
                                 struct span last_text)
 {
     struct span name = span_from(deletion->key, keys_prefix(KEYS_POLICY).len);
-    struct entry e = { .key = ARENA_JOIN(&s->out, SPAN(KEYS_DELETED_POLICIES), name),
-                       .there = THERE_VALUE,
-                       .value = s->vault_rules ? last_text : SPAN_NONE,
-                       .time_ms = deletion->time_ms,
-                       .author = deletion->author };
+    struct region_entry e = { .key = ARENA_JOIN(&s->out, SPAN(KEYS_DELETED_POLICIES), name),
+                              .there = THERE_VALUE,
+                              .value = s->vault_rules ? last_text : SPAN_NONE,
+                              .time_ms = deletion->time_ms,
+                              .author = deletion->author };
     struct kv_counts counts = { 0 };
     if (kv_get(s->kv, e.key, 0)) {
-        struct entry old = region_entry_find(s, REGION_KEY, e.key);
+        struct region_entry old = region_entry_find(s, REGION_KEY, e.key);
         if (!s->vault_rules || (!old.fate && span_equal(old.value, last_text)))
             return;
         counts = (struct kv_counts){ old.count, old.version };
@@ -418,8 +423,8 @@ static void reserve_policy_name(struct region_state *s, const struct entry *dele
 
 /* Replaces the entry `lost` with `next`, and replicates that as a new write of this region. The
  * write gets the time and author of the revocation `cause`. */
-static void overwrite(struct region_state *s, const struct entry *lost, struct entry *next,
-                      const struct entry *cause)
+static void overwrite(struct region_state *s, const struct region_entry *lost,
+                      struct region_entry *next, const struct region_entry *cause)
 {
     struct region_write_info about = { cause->time_ms, cause->author, SPAN_NONE };
     struct kv_counts counts = { lost->count, lost->version };
@@ -441,7 +446,7 @@ static void overwrite(struct region_state *s, const struct entry *lost, struct e
 
 /* True if the secret `e` must be deleted, because a revocation has removed it and nothing in it is
  * newer: no versions are left, and its settings are the ones that were removed. */
-static bool is_removed_secret(const struct region_state *s, const struct entry *e,
+static bool is_removed_secret(const struct region_state *s, const struct region_entry *e,
                               const struct map *revoked, struct arena *arena)
 {
     return s->cascade_rules && revoked->n && is_secret(e) &&
@@ -453,9 +458,9 @@ static bool is_removed_secret(const struct region_state *s, const struct entry *
  * true and sets *cause to the newest such marker. Markers that were discarded when a region was
  * expelled are normally ignored. Set `foresee` to apply them too, as if they had already been
  * replicated again. */
-static bool remove_revoked(const struct region_state *s, struct entry *e,
+static bool remove_revoked(const struct region_state *s, struct region_entry *e,
                            const struct region_vector *before, bool foresee, struct arena *arena,
-                           struct entry *cause)
+                           struct region_entry *cause)
 {
     struct items markers = { 0 };
     struct map revoked;
@@ -469,7 +474,7 @@ static bool remove_revoked(const struct region_state *s, struct entry *e,
     map_open(&revoked, s->alloc);
     struct span *replacements = ARENA_ARRAY(arena, struct span, markers.list.n);
     for (size_t i = 0; i < markers.list.n; i++) {
-        struct entry marker = region_entry_from_non_kv_item(s, markers.list.items[i]);
+        struct region_entry marker = region_entry_from_non_kv_item(s, markers.list.items[i]);
         if (!marker_read(markers.list.items[i], &m) ||
             (marker.fate ? !foresee || marker.fate != FATE_REVIEW
                          : !applies(s, e, &marker, m.grant, before)))
@@ -497,7 +502,7 @@ static bool remove_revoked(const struct region_state *s, struct entry *e,
     return changed || restricted;
 }
 
-bool revocation_writer_marked_secret(const struct region_state *s, const struct entry *e)
+bool secret_has_own_revocation_marker(const struct region_state *s, const struct region_entry *e)
 {
     struct items markers = { 0 };
     bool marked = false;
@@ -509,39 +514,40 @@ bool revocation_writer_marked_secret(const struct region_state *s, const struct 
     return marked;
 }
 
-void revocation_erase_destroyed_versions(const struct region_state *s, struct entry *lost,
-                                         struct arena *arena)
+void revocation_erase_destroyed_secret_versions(const struct region_state *s,
+                                                struct region_entry *loser, struct arena *arena)
 {
     struct items markers = { 0 };
     struct span no_replacement = SPAN_NONE;
     struct map revoked;
     struct marker m;
-    if (!s->conflict_rules || !is_secret(lost) || lost->there != THERE_VALUE)
+    if (!s->conflict_rules || !is_secret(loser) || loser->there != THERE_VALUE)
         return;
-    find_markers_for(s, lost, &markers);
+    find_markers_for(s, loser, &markers);
     map_open(&revoked, s->alloc);
     for (size_t i = 0; i < markers.list.n; i++) {
-        struct entry marker = region_entry_from_non_kv_item(s, markers.list.items[i]);
+        struct region_entry marker = region_entry_from_non_kv_item(s, markers.list.items[i]);
         if (marker_read(markers.list.items[i], &m) && !marker.fate &&
-            applies(s, lost, &marker, m.grant, NULL))
+            applies(s, loser, &marker, m.grant, NULL))
             map_set(&revoked, m.grant, &no_replacement);
     }
-    grants_remove_revoked(lost, &revoked, false, arena);
+    grants_remove_revoked(loser, &revoked, false, arena);
     map_close(&revoked);
     VEC_CLOSE(&markers.list, s->alloc);
 }
 
-bool revocations_cover_losing_secret_write(const struct region_state *s, const struct entry *lost,
-                                           const struct entry *won)
+bool revocation_makes_secret_conflict_redundant(const struct region_state *s,
+                                                const struct region_entry *loser,
+                                                const struct region_entry *winner)
 {
-    struct entry result = *won, cause = { 0 };
+    struct region_entry result = *winner, cause = { 0 };
     struct arena arena;
-    if (!s->cascade_rules || !is_secret(lost) || won->there != THERE_VALUE)
+    if (!s->cascade_rules || !is_secret(loser) || winner->there != THERE_VALUE)
         return false;
     arena_open_small(&arena, s->alloc);
     bool kept = remove_revoked(s, &result, NULL, true, &arena, &cause) &&
-                (lost->there == THERE_VALUE ? secret_entry_is_superset_of(&result, lost, &arena)
-                                            : result.there == THERE_DELETED);
+                (loser->there == THERE_VALUE ? secret_entry_is_superset_of(&result, loser, &arena)
+                                             : result.there == THERE_DELETED);
     arena_close(&arena);
     return kept;
 }
@@ -549,21 +555,22 @@ bool revocations_cover_losing_secret_write(const struct region_state *s, const s
 static void enforce_on_children(struct region_state *s, struct revocation_parent p,
                                 const struct region_vector *before);
 
-static struct entry find_entry_in_force(const struct region_state *s, uint8_t space,
-                                        struct span key)
+static struct region_entry find_entry_in_force(const struct region_state *s, uint8_t space,
+                                               struct span key)
 {
-    struct entry e = region_entry_find(s, space, key);
+    struct region_entry e = region_entry_find(s, space, key);
     if (s->failover_rules && !e.there && space == REGION_KEY &&
         span_is(key, RESTRICTION_DEFAULT_POLICY))
-        return (
-            struct entry){ .key = key, .there = THERE_VALUE, .value = span_text(policy_default) };
+        return (struct region_entry){ .key = key,
+                                      .there = THERE_VALUE,
+                                      .value = span_text(policy_default) };
     return e;
 }
 
 static void enforce_on_entry(struct region_state *s, uint8_t space, struct span key,
                              const struct region_vector *before)
 {
-    struct entry e = find_entry_in_force(s, space, key), next = e, cause = { 0 };
+    struct region_entry e = find_entry_in_force(s, space, key), next = e, cause = { 0 };
     struct arena arena;
     if (e.there != THERE_VALUE || e.fate)
         return;
@@ -573,7 +580,7 @@ static void enforce_on_entry(struct region_state *s, uint8_t space, struct span 
         secret_entry_advance_update_time(&next, &arena);
     /* The old value is stored as a conflict. For a secret, store the new value instead, so that the
      * conflict does not keep the destroyed versions. */
-    struct entry lost = e;
+    struct region_entry lost = e;
     if (is_secret(&e))
         lost.value = next.value;
     bool orphan = is_orphan(s, &e, before, &cause);
@@ -591,7 +598,7 @@ static void enforce_on_entry(struct region_state *s, uint8_t space, struct span 
         overwrite(s, &e, &next, &cause);
         if (e.origin &&
             (!is_secret(&e) || (orphan && region_entry_grants_any_access(&lost, &arena))))
-            conflict_add_for_revocation(s, &lost, &next, cause.origin);
+            conflict_add_revoked_write(s, &lost, &next, cause.origin);
     }
     if (space == REGION_KEY && next.there == THERE_DELETED)
         enforce_on_children(s, deleted, NULL);
@@ -606,7 +613,7 @@ static void enforce_on_children(struct region_state *s, struct revocation_parent
     if (!s->cascade_rules)
         return;
     arena_open_small(&arena, s->alloc);
-    revocation_list_child_objects(s, p, &arena, &children);
+    revocation_list_keys_of_mount_or_approle(s, p, &arena, &children);
     for (size_t i = 0; i < children.keys.n; i++)
         enforce_on_entry(s, REGION_KEY, children.keys.items[i], before);
     VEC_CLOSE(&children.keys, s->alloc);
@@ -614,11 +621,11 @@ static void enforce_on_children(struct region_state *s, struct revocation_parent
 }
 
 static void create_key(struct region_state *s, struct span key, const char *value,
-                       const struct entry *cause)
+                       const struct region_entry *cause)
 {
-    struct entry e = { .key = key, .there = THERE_VALUE, .value = span_text(value) };
+    struct region_entry e = { .key = key, .there = THERE_VALUE, .value = span_text(value) };
     if (!kv_get(s->kv, key, 0))
-        overwrite(s, &(struct entry){ .key = key }, &e, cause);
+        overwrite(s, &(struct region_entry){ .key = key }, &e, cause);
 }
 
 /* Enforces a restriction, such as a lowered TTL, on a built-in Vault auth method by creating its
@@ -626,7 +633,7 @@ static void create_key(struct region_state *s, struct span key, const char *valu
  * if the region that tuned it was expelled and its writes were discarded. */
 static void enforce_on_built_in_mount(struct region_state *s, struct span key, struct arena *arena)
 {
-    struct entry e = mount_get_default_auth_method_record(s, key, arena), next = e, cause = { 0 };
+    struct region_entry e = mount_get_builtin_auth_record(s, key, arena), next = e, cause = { 0 };
     if (!e.there || !remove_revoked(s, &next, NULL, false, arena, &cause))
         return;
     const struct mount *m = mount_decode(e.key, e.value, arena);
@@ -641,7 +648,7 @@ static void enforce_on_mount(struct region_state *s, struct span key,
     struct revocation_children records = { 0 };
     struct arena arena;
     arena_open_small(&arena, s->alloc);
-    mount_list_keys_for_revocation(s, key, &arena, &records);
+    mount_list_keys_for_marker(s, key, &arena, &records);
     for (size_t i = 0; i < records.keys.n; i++)
         enforce_on_entry(s, REGION_KEY, records.keys.items[i], before);
     if (!records.keys.n)
@@ -697,21 +704,22 @@ static bool has_grant(const struct region_state *s, struct acl_restriction_check
  *
  * Call this before applying the writer's next record, which would change our view of what the
  * writer had seen. */
-static void note_received_grants(struct region_state *s, const struct entry *e)
+static void note_received_grants(struct region_state *s, const struct region_entry *e)
 {
-    const struct region_vector *seen = region_vector_seen_by_writer(s, AUTH_GROUP, e->origin);
+    const struct region_vector *seen = region_writer_version_vector(s, AUTH_GROUP, e->origin);
     struct items markers = { 0 };
     struct marker m;
     struct acl_restriction_checker check = { .entry = e };
     find_markers_for(s, e, &markers);
     for (size_t i = 0; i < markers.list.n; i++) {
-        struct entry marker = region_entry_from_non_kv_item(s, markers.list.items[i]);
+        struct region_entry marker = region_entry_from_non_kv_item(s, markers.list.items[i]);
         if ((marker.origin != e->origin && !entry_is_in_vector(&marker, seen)) ||
             !marker_read(markers.list.items[i], &m) || !has_grant(s, &check, &m))
             continue;
         struct marker again = { e->space | REGRANTED, e->key, m.grant, SPAN_NONE };
-        marker = (struct entry){ .key = marker_name(s, &again, e->origin), .time_ms = e->time_ms };
-        non_kv_item_add(s, AUTH_GROUP, &marker, region_entry_make_write_stamp(s, AUTH_GROUP, e));
+        marker = (struct region_entry){ .key = marker_name(s, &again, e->origin),
+                                        .time_ms = e->time_ms };
+        non_kv_item_add(s, AUTH_GROUP, &marker, region_entry_make_kv_stamp(s, AUTH_GROUP, e));
     }
     acl_restriction_reset_checker(&check);
     VEC_CLOSE(&markers.list, s->alloc);
@@ -738,7 +746,7 @@ static void enforce_new_markers(struct region_state *s, uint64_t origin,
     region_vector_close(&before, s->alloc);
 }
 
-void revocation_on_remote_record(struct region_state *s, uint64_t origin,
+void revocation_on_remote_record(struct region_state *s, uint64_t writer_id,
                                  const struct region_record *r)
 {
     bool home = is_home(s);
@@ -752,23 +760,23 @@ void revocation_on_remote_record(struct region_state *s, uint64_t origin,
         bool tracked = is_tracked(s, space, key);
         if (!tracked && !(home && s->cascade_rules && keys_is_reserved(key)))
             continue;
-        struct entry e = region_entry_find(s, space, key);
-        if (tracked && !r->ahead && e.origin == origin && e.number == r->number)
+        struct region_entry e = region_entry_find(s, space, key);
+        if (tracked && !r->ahead && e.origin == writer_id && e.number == r->number)
             note_received_grants(s, &e);
         if (home)
             enforce_on_entry(s, space, key, NULL);
     }
     if (home)
-        enforce_new_markers(s, origin, r);
+        enforce_new_markers(s, writer_id, r);
 }
 
 /* A discarded revocation marker is normally replicated again. The exception is a marker that
  * disables a mount or restricts a Vault record, if the other regions already have it (a disk
  * rollback also discards records that they have). They may since have enabled the mount again or
  * lifted the restriction. Repeating the marker would undo that, and delete the mount's new data. */
-bool revocation_needs_rereplication(const struct region_state *s, struct span marker)
+bool revocation_marker_will_be_resent(const struct region_state *s, struct span marker)
 {
-    struct entry e = region_entry_find(s, REGION_KEY, marker);
+    struct region_entry e = region_entry_find(s, REGION_KEY, marker);
     struct marker m;
     if (e.fate != FATE_REVIEW)
         return false;
@@ -787,13 +795,13 @@ bool revocation_needs_rereplication(const struct region_state *s, struct span ma
 static void reissue_markers(struct region_state *s, const struct items *markers)
 {
     for (size_t i = 0; i < markers->list.n; i++) {
-        struct entry e = region_entry_from_non_kv_item(s, markers->list.items[i]);
-        if (!revocation_needs_rereplication(s, e.key))
+        struct region_entry e = region_entry_from_non_kv_item(s, markers->list.items[i]);
+        if (!revocation_marker_will_be_resent(s, e.key))
             continue;
         VEC_PUSH(&s->markers, s->alloc, e.key);
         struct non_kv_item *const *x = &markers->list.items[i];
         if (s->failover_rules && i + 1 < markers->list.n && x[1]->stamp.dot == x[0]->stamp.dot &&
-            revocation_needs_rereplication(s, span_of(x[1]->bytes, x[1]->key_len)))
+            revocation_marker_will_be_resent(s, span_of(x[1]->bytes, x[1]->key_len)))
             continue;
         region_write_auth_replication_record(
             s, region_next_hlc(s), NULL, 0,

@@ -23,7 +23,7 @@ struct region_snapshot *region_state_save(struct region_state *s, struct buf *ou
     buf_varint(out, s->jumps);
     buf_varint(out, s->rows.n);
     for (size_t i = 0; i < s->rows.n; i++) {
-        const struct row *row = &s->rows.items[i];
+        const struct writer_state *row = &s->rows.items[i];
         buf_u8(out, (uint8_t)row->group);
         buf_u8(out, row->fate);
         buf_u64(out, row->origin);
@@ -62,7 +62,7 @@ bool region_save_entries(struct region_snapshot *p, size_t budget_bytes, struct 
         const struct non_kv_item *x = region_snapshot_next_non_kv_item(p);
         if (!x)
             return false;
-        struct entry e = region_entry_from_non_kv_item(p->state, x);
+        struct region_entry e = region_entry_from_non_kv_item(p->state, x);
         e.past = x->space & SPACE_HIDDEN;
         e.space &= (uint8_t)~SPACE_HIDDEN;
         buf_varint(out, x->stamp.dot % ROWS_MAX);
@@ -82,7 +82,7 @@ static void load_vector(struct region_state *s, struct decoder *in, struct regio
 
 static void load_row(struct region_state *s, struct decoder *in)
 {
-    struct row row = { .group = decoder_read_byte(in, REGION_GROUPS_MAX) };
+    struct writer_state row = { .group = decoder_read_byte(in, REGION_GROUPS_MAX) };
     row.fate = decoder_read_byte(in, FATE_REISSUE);
     row.origin = decoder_read_u64(in);
     row.chain = decoder_read_u64(in);
@@ -102,7 +102,7 @@ static void load_hash_run(struct region_state *s, struct decoder *in)
     in->bad = in->bad || index >= s->rows.n || s->rows.items[index].newest.hashes.n;
     if (in->bad)
         return;
-    struct row *row = &s->rows.items[index];
+    struct writer_state *row = &s->rows.items[index];
     struct hash_run *run = row->oldest.hashes.n ? &row->newest : &row->oldest;
     run->first = decoder_read_varint(in);
     for (size_t n = decoder_read_item_count(in, HASH_RUN_MAX, sizeof(uint64_t)); n > 0; n--)
@@ -148,7 +148,7 @@ enum err region_load_entries(struct region_state *s, struct span *bytes)
 {
     struct decoder in = { .rest = *bytes };
     while (in.rest.len) {
-        struct entry e;
+        struct region_entry e;
         uint64_t row = decoder_read_varint(&in);
         region_entry_decode(&in, &e);
         if (e.past && e.value.len)
@@ -160,7 +160,7 @@ enum err region_load_entries(struct region_state *s, struct span *bytes)
         const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, &e);
         non_kv_item_add(s, rule && rule->since ? rule->group : s->rows.items[row].group, &e,
                         (struct kv_stamp){ e.hlc, e.number << ROW_BITS | row });
-        non_kv_item_count_if_retained_tombstone(s, non_kv_item_find(s, e.space, e.key));
+        non_kv_item_update_tombstone_count(s, non_kv_item_find(s, e.space, e.key));
     }
     *bytes = in.rest;
     return ERR_OK;

@@ -27,12 +27,12 @@ struct anti_entropy_server {
     const struct kv_version **past;
 };
 
-struct anti_entropy_server *anti_entropy_server_open(struct region_sync *y, struct span region)
+struct anti_entropy_server *anti_entropy_server_open(struct region_sync *sync, struct span region)
 {
-    struct anti_entropy_server *x = mem_zero(y->alloc, sizeof(*x));
-    x->sync = y;
+    struct anti_entropy_server *x = mem_zero(sync->alloc, sizeof(*x));
+    x->sync = sync;
     region_name_set(&x->region, region);
-    buf_open(&x->body, y->alloc);
+    buf_open(&x->body, sync->alloc);
     return x;
 }
 
@@ -74,7 +74,7 @@ static bool handle_chain(struct anti_entropy_server *x, struct decoder *in)
     uint64_t origin = decoder_read_u64(in), number = decoder_read_varint(in), chain;
     if (!decoder_consumed_all_input(in) || !peer_may_read(x, group))
         return false;
-    sync_lookup_history_hash(x->sync, group, origin, number, &chain);
+    sync_lookup_chain_hash(x->sync, group, origin, number, &chain);
     buf_u64(&x->body, chain);
     return true;
 }
@@ -121,7 +121,7 @@ static bool handle_open(struct anti_entropy_server *x, struct decoder *in)
     if (fork) {
         x->kind = MESSAGE_FORKED;
         buf_u64(&x->body, fork);
-        buf_u64(&x->body, region_get_hash_of_applied_records(s, group, fork));
+        buf_u64(&x->body, region_get_applied_chain_hash(s, group, fork));
     } else {
         replication_positions_encode(s, group, true, &x->body);
     }
@@ -218,7 +218,7 @@ void anti_entropy_server_on_request(struct anti_entropy_server *x, struct span q
 
 /* ---- scanning the snapshot ---- */
 
-static bool visit_digest(void *context, const struct entry *e)
+static bool visit_digest(void *context, const struct region_entry *e)
 {
     struct anti_entropy_server *x = context;
     if (comparison_uses_hash_for(e)) {
@@ -232,16 +232,16 @@ static bool visit_digest(void *context, const struct entry *e)
  * its home region moves. Some versions have no replication timestamp: deletions, and versions from
  * before the prefix was shared. Each of those gets a timestamp just below that of the next newer
  * version. */
-static void send_older_versions(struct anti_entropy_server *x, const struct entry *newest)
+static void send_older_versions(struct anti_entropy_server *x, const struct region_entry *newest)
 {
     const struct region_state *s = x->pin->state;
-    VEC(struct entry) past = { 0 };
-    struct entry next = *newest;
+    VEC(struct region_entry) past = { 0 };
+    struct region_entry next = *newest;
     if (!x->past)
         x->past = ARENA_ARRAY(&x->arena, const struct kv_version *, PAST_MAX);
     size_t n = kv_versions(s->kv, newest->key, x->pin->revision, x->past, PAST_MAX), bytes = 0;
     for (size_t i = 1; i < n && next.hlc; i++) {
-        struct entry e = region_entry_from_kv_version(s, x->past[i]);
+        struct region_entry e = region_entry_from_kv_version(s, x->past[i]);
         if (e.fate == FATE_UNSTAMPED) {
             e.hlc = next.hlc - 1;
             e.origin = next.origin;
@@ -269,7 +269,7 @@ static void send_older_versions(struct anti_entropy_server *x, const struct entr
 /* True if the stored conflict `e` should be sent to the peer, because the peer lacks the winning or
  * the losing write. A peer that has both has detected the conflict itself, and may already have
  * resolved it. */
-static bool conflict_missing(struct anti_entropy_server *x, const struct entry *e)
+static bool conflict_missing(struct anti_entropy_server *x, const struct region_entry *e)
 {
     struct region_conflict c;
     struct arena arena;
@@ -282,7 +282,7 @@ static bool conflict_missing(struct anti_entropy_server *x, const struct entry *
     return missing;
 }
 
-static bool peer_lacks_entry(struct anti_entropy_server *x, const struct entry *e)
+static bool peer_lacks_entry(struct anti_entropy_server *x, const struct region_entry *e)
 {
     /* A conflict record holds its key twice, encoded, so it can be too large for the other region's
      * log. Such a conflict is not sent. */
@@ -294,13 +294,13 @@ static bool peer_lacks_entry(struct anti_entropy_server *x, const struct entry *
     return x->digests[comparison_bucket_index(hash, x->bits)] && !map_remove(&x->hashes, hash);
 }
 
-static bool visit_entry(void *context, const struct entry *e)
+static bool visit_entry(void *context, const struct region_entry *e)
 {
     struct anti_entropy_server *x = context;
     /* Our entry comes from a write that was discarded after a fork, so we have no valid value for
      * this key. Send the key without a value, which tells the peer to keep its own entry. */
     if (e->fate && !entry_is_conflict(e)) {
-        region_entry_encode(&(struct entry){ .key = e->key, .space = e->space }, &x->body);
+        region_entry_encode(&(struct region_entry){ .key = e->key, .space = e->space }, &x->body);
         return x->body.len < x->sync->set.answer_bytes;
     }
     if (!peer_lacks_entry(x, e))

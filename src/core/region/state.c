@@ -33,7 +33,7 @@ void region_state_close(struct region_state *s)
     non_kv_items_close(s);
     for (size_t i = 0; i < s->rows.n; i++) {
         region_vector_close(&s->rows.items[i].seen, s->alloc);
-        region_drop_local_record_hashes(s, &s->rows.items[i], UINT64_MAX);
+        region_drop_chain_hashes(s, &s->rows.items[i], UINT64_MAX);
     }
     for (struct group *g = s->groups; g <= s->groups + REGION_GROUPS_MAX; g++) {
         region_vector_close(&g->applied, s->alloc);
@@ -54,7 +54,7 @@ void region_state_close(struct region_state *s)
     mem_free(s->alloc, s, sizeof(*s));
 }
 
-void region_free_last_command_output(struct region_state *s)
+void region_free_last_command_result(struct region_state *s)
 {
     enum { SCRATCH_KEEP = 64 << 10 };
     if (s->began || s->written.n || s->logged_out.n) {
@@ -138,27 +138,28 @@ void region_begin_txn(struct region_state *s, int64_t time_ms, struct span autho
 
 /* ---- streams and version vectors ---- */
 
-struct row *region_find_writer_state(const struct region_state *s, uint32_t group, uint64_t origin)
+struct writer_state *region_find_writer_state(const struct region_state *s, uint32_t group,
+                                              uint64_t writer_id)
 {
     if (!s || group > REGION_GROUPS_MAX)
         return NULL;
     const struct group *g = &s->groups[group];
     for (size_t i = 0; i < g->rows.n; i++)
-        if (s->rows.items[g->rows.items[i]].origin == origin)
+        if (s->rows.items[g->rows.items[i]].origin == writer_id)
             return &s->rows.items[g->rows.items[i]];
     return NULL;
 }
 
-uint32_t region_find_or_add_writer_state(struct region_state *s, uint32_t group, uint64_t origin)
+uint32_t region_find_or_add_writer_state(struct region_state *s, uint32_t group, uint64_t writer_id)
 {
-    const struct row *row = region_find_writer_state(s, group, origin);
+    const struct writer_state *row = region_find_writer_state(s, group, writer_id);
     if (row)
         return (uint32_t)(row - s->rows.items);
     /* There is always room for another row. Each writer id and each fork needs one, and both are
      * limited: ids by the region table, forks by region_on_history_diverged. */
     CHECK(s->rows.n < ROWS_MAX);
     VEC_PUSH(&s->groups[group].rows, s->alloc, (uint32_t)s->rows.n);
-    VEC_PUSH(&s->rows, s->alloc, ((struct row){ .origin = origin, .group = group }));
+    VEC_PUSH(&s->rows, s->alloc, ((struct writer_state){ .origin = writer_id, .group = group }));
     return (uint32_t)s->rows.n - 1;
 }
 
@@ -179,33 +180,35 @@ static void drop_hashes(struct region_state *s, struct hash_run *run, uint64_t l
 /* If there are too many unconfirmed records to keep all their hashes, those in the middle are
  * dropped. Hashes are needed at the positions that peers report. A peer that has long been cut off
  * is near the oldest record, and the others are near the newest. */
-void region_save_local_record_hash(struct region_state *s, struct row *row, uint64_t number)
+void region_save_chain_hash(struct region_state *s, struct writer_state *writer,
+                            uint64_t record_number)
 {
-    bool full = row->newest.hashes.n || row->oldest.hashes.n >= OWN_HASHES_MAX;
-    struct hash_run *run = full ? &row->newest : &row->oldest;
+    bool full = writer->newest.hashes.n || writer->oldest.hashes.n >= OWN_HASHES_MAX;
+    struct hash_run *run = full ? &writer->newest : &writer->oldest;
     if (run->hashes.n == HASH_RUN_MAX)
         drop_hashes(s, run, run->first + (HASH_RUN_MAX - OWN_HASHES_MAX) - 1);
     if (!run->hashes.n)
-        run->first = number;
-    if (run->first + run->hashes.n == number)
-        VEC_PUSH(&run->hashes, s->alloc, row->chain);
+        run->first = record_number;
+    if (run->first + run->hashes.n == record_number)
+        VEC_PUSH(&run->hashes, s->alloc, writer->chain);
 }
 
-uint64_t region_find_local_record_hash(const struct row *row, uint64_t number)
+uint64_t region_find_chain_hash(const struct writer_state *writer, uint64_t record_number)
 {
-    const struct hash_run *run =
-        row->newest.hashes.n && number >= row->newest.first ? &row->newest : &row->oldest;
-    bool kept = number >= run->first && number - run->first < run->hashes.n;
-    return kept ? run->hashes.items[number - run->first] : 0;
+    const struct hash_run *run = writer->newest.hashes.n && record_number >= writer->newest.first
+                                     ? &writer->newest
+                                     : &writer->oldest;
+    bool kept = record_number >= run->first && record_number - run->first < run->hashes.n;
+    return kept ? run->hashes.items[record_number - run->first] : 0;
 }
 
-void region_drop_local_record_hashes(struct region_state *s, struct row *row, uint64_t last)
+void region_drop_chain_hashes(struct region_state *s, struct writer_state *writer, uint64_t last)
 {
-    drop_hashes(s, &row->oldest, last);
-    drop_hashes(s, &row->newest, last);
-    if (!row->oldest.hashes.n) {
-        row->oldest = row->newest;
-        row->newest = (struct hash_run){ 0 };
+    drop_hashes(s, &writer->oldest, last);
+    drop_hashes(s, &writer->newest, last);
+    if (!writer->oldest.hashes.n) {
+        writer->oldest = writer->newest;
+        writer->newest = (struct hash_run){ 0 };
     }
 }
 
@@ -219,7 +222,7 @@ bool region_has_applied_version_vector(const struct region_state *s, uint32_t gr
 {
     for (size_t i = 0; i < v->n; i++)
         if (region_vector_get(&s->groups[group].applied, v->items[i].origin) <
-            region_required_record_for_dependency(s, group, v->items[i]))
+            region_resolve_dependency_record_number(s, group, v->items[i]))
             return false;
     return true;
 }
@@ -247,18 +250,18 @@ void region_advance_stable_vector(struct region_state *s, uint32_t group,
         if (dot.number <= region_vector_get(&g->stable, dot.origin))
             continue;
         region_vector_set(&g->stable, s->alloc, dot.origin, dot.number);
-        struct row *row = region_find_writer_state(s, group, dot.origin);
+        struct writer_state *row = region_find_writer_state(s, group, dot.origin);
         if (row)
-            region_drop_local_record_hashes(s, row, dot.number);
+            region_drop_chain_hashes(s, row, dot.number);
     }
     g->unswept = true;
 }
 
-bool region_data_is_ahead_of_version_vector(const struct region_state *s, uint32_t group)
+bool region_has_partial_anti_entropy_data(const struct region_state *s, uint32_t group)
 {
     const struct group *g = &s->groups[group];
     for (size_t i = 0; i < g->rows.n; i++) {
-        const struct row *row = &s->rows.items[g->rows.items[i]];
+        const struct writer_state *row = &s->rows.items[g->rows.items[i]];
         if (row->ahead.number > region_vector_get(&g->applied, row->origin))
             return true;
     }
@@ -388,17 +391,17 @@ const struct region_vector *region_applied_version_vector(const struct region_st
     return s && group <= REGION_GROUPS_MAX ? &s->groups[group].applied : &empty;
 }
 
-struct region_vector region_visible_version_vector(const struct region_state *s, uint32_t group,
-                                                   struct arena *arena)
+struct region_vector region_client_visible_version_vector(const struct region_state *s,
+                                                          uint32_t group, struct arena *arena)
 {
     const struct region_vector *applied = region_applied_version_vector(s, group);
-    if (applied == &empty || !region_data_is_ahead_of_version_vector(s, group))
+    if (applied == &empty || !region_has_partial_anti_entropy_data(s, group))
         return *applied;
     const struct group *g = &s->groups[group];
     struct region_vector v = { 0 };
     region_vector_copy(&v, s->alloc, applied);
     for (size_t i = 0; i < g->rows.n; i++) {
-        const struct row *row = &s->rows.items[g->rows.items[i]];
+        const struct writer_state *row = &s->rows.items[g->rows.items[i]];
         if (row->ahead.number > region_vector_get(&v, row->origin))
             region_vector_set(&v, s->alloc, row->origin, row->ahead.number);
     }
@@ -438,17 +441,17 @@ enum err region_require_complete_config_replica(const struct region_state *s)
     return region_key_awaits_initial_sync(s, REGION_OWN_RULE) ? ERR_REGION_JOINING : ERR_OK;
 }
 
-uint64_t region_get_hash_of_applied_records(const struct region_state *s, uint32_t group,
-                                            uint64_t origin)
+uint64_t region_get_applied_chain_hash(const struct region_state *s, uint32_t group,
+                                       uint64_t writer_id)
 {
-    const struct row *row = region_find_writer_state(s, group, origin);
+    const struct writer_state *row = region_find_writer_state(s, group, writer_id);
     return row ? row->chain : 0;
 }
 
-const struct region_vector *region_vector_seen_by_writer(const struct region_state *s,
-                                                         uint32_t group, uint64_t origin)
+const struct region_vector *region_writer_version_vector(const struct region_state *s,
+                                                         uint32_t group, uint64_t writer_id)
 {
-    const struct row *row = region_find_writer_state(s, group, origin);
+    const struct writer_state *row = region_find_writer_state(s, group, writer_id);
     return row ? &row->seen : &empty;
 }
 
@@ -484,7 +487,7 @@ const struct region_applied_record *region_get_applied_records(const struct regi
     return s ? s->written.items : NULL;
 }
 
-struct span region_get_user_deleted_by_anti_entropy(const struct region_state *s)
+struct span region_last_user_deleted_by_anti_entropy(const struct region_state *s)
 {
     return s ? s->deleted_user : SPAN_NONE;
 }
@@ -499,11 +502,11 @@ bool region_is_catching_up(const struct region_state *s, uint32_t group)
 {
     return s && group <= REGION_GROUPS_MAX &&
            (region_is_replication_paused(s, group) ||
-            region_data_is_ahead_of_version_vector(s, group));
+            region_has_partial_anti_entropy_data(s, group));
 }
 
-uint64_t region_required_record_for_dependency(const struct region_state *s, uint32_t group,
-                                               struct region_record_id dep)
+uint64_t region_resolve_dependency_record_number(const struct region_state *s, uint32_t group,
+                                                 struct region_record_id dep)
 {
     const struct region_retired_writer *e =
         s ? region_find_retired_writer_id(state_table(s), group, dep.origin) : NULL;
@@ -515,7 +518,7 @@ uint64_t region_count_lost_records(const struct region_state *s, uint32_t group,
 {
     uint64_t lost = 0;
     for (size_t i = 0; i < v->n; i++)
-        lost += v->items[i].number - region_required_record_for_dependency(s, group, v->items[i]);
+        lost += v->items[i].number - region_resolve_dependency_record_number(s, group, v->items[i]);
     return lost;
 }
 

@@ -13,7 +13,7 @@ struct region_state *region_state_open(struct alloc *alloc, struct kv *kv, struc
                                        struct regions **table);
 void region_state_close(struct region_state *s); /* also closes its table; s may be NULL */
 /* Releases the output of the previous command. */
-void region_free_last_command_output(struct region_state *s);
+void region_free_last_command_result(struct region_state *s);
 
 /* Enables the behavior added in cluster version MACHINE_LEVEL_RECOVERY. Call before each
  * region_execute_command.
@@ -86,7 +86,7 @@ void region_enable_restamp_cancellation(struct region_state *s, bool enabled);
 /* Returns the name of the user that the last command deleted through anti-entropy, or an empty
  * span. The caller cannot find this out from the stored users, because the user may have been
  * recreated since. */
-struct span region_get_user_deleted_by_anti_entropy(const struct region_state *s);
+struct span region_last_user_deleted_by_anti_entropy(const struct region_state *s);
 
 struct region_command_result {
     enum err err;    /* on error, nothing has changed */

@@ -33,7 +33,7 @@ enum fate {
     FATE_REVIEW,  /* discarded here, and reported in the conflict list */
     FATE_REISSUE, /* this region will replicate the entry again in a new record */
     /* The key was written before its prefix was shared between regions, or under an earlier rule
-     * (reshare.c). Used for entries only, never in struct row. */
+     * (reshare.c). Used for entries only, never in struct writer_state. */
     FATE_UNSTAMPED,
 };
 
@@ -48,7 +48,7 @@ struct hash_run {
  * regions. A key's stamp refers to a row by index. When records are discarded after a fork, the row
  * is kept with `cut` and `fate` set, and the stream continues in a new row, so that old and new
  * records with equal numbers stay distinct. */
-struct row {
+struct writer_state {
     uint64_t origin, chain;
     /* The writer's version vector: the records that it had seen.
      *
@@ -114,7 +114,7 @@ struct region_state {
     struct kv *kv;
     struct auth *auth;
     struct regions *table;
-    VEC(struct row) rows;
+    VEC(struct writer_state) rows;
     struct group groups[REGION_GROUPS_MAX + 1]; /* indexed by group id */
     uint64_t last_hlc, cluster, jumps, rewinds;
     int64_t clock_ms;
@@ -152,7 +152,7 @@ struct region_state {
     struct buf scratch;
     VEC(struct region_applied_record) written;
     VEC(struct span) logged_out;
-    struct span deleted_user; /* see region_get_user_deleted_by_anti_entropy */
+    struct span deleted_user; /* see region_last_user_deleted_by_anti_entropy */
     VEC(struct span) markers; /* the revocation markers for the next record */
     uint32_t writing;         /* the group being written to */
     struct kv_stamp stamp;
@@ -163,17 +163,20 @@ struct region_state {
 
 /* ---- state.c ---- */
 
-/* Returns the replication state of the writer `origin` in the group, or NULL. */
-struct row *region_find_writer_state(const struct region_state *s, uint32_t group, uint64_t origin);
+/* Returns the replication state of the writer `writer_id` in the group, or NULL. */
+struct writer_state *region_find_writer_state(const struct region_state *s, uint32_t group,
+                                              uint64_t writer_id);
 /* Returns the index of the writer's replication state in s->rows, adding a row if needed. */
-uint32_t region_find_or_add_writer_state(struct region_state *s, uint32_t group, uint64_t origin);
-/* Saves the current cumulative hash (row->chain) as the hash for this region's record `number`, so
- * that it can later be compared with other regions' copies. */
-void region_save_local_record_hash(struct region_state *s, struct row *row, uint64_t number);
+uint32_t region_find_or_add_writer_state(struct region_state *s, uint32_t group,
+                                         uint64_t writer_id);
+/* Saves the current cumulative hash (writer->chain) as the hash for this region's record
+ * `record_number`, so that it can later be compared with other regions' copies. */
+void region_save_chain_hash(struct region_state *s, struct writer_state *writer,
+                            uint64_t record_number);
 /* Returns the kept hash of the record, or 0. */
-uint64_t region_find_local_record_hash(const struct row *row, uint64_t number);
+uint64_t region_find_chain_hash(const struct writer_state *writer, uint64_t record_number);
 /* Drops the kept hashes of the records up to `last`. */
-void region_drop_local_record_hashes(struct region_state *s, struct row *row, uint64_t last);
+void region_drop_chain_hashes(struct region_state *s, struct writer_state *writer, uint64_t last);
 /* True if this region is a member of the replication group. */
 bool region_self_is_in_replication_group(const struct region_state *s, uint32_t group);
 /* True if this region has applied all records in the version vector v, except those that are
@@ -187,7 +190,7 @@ bool region_is_replication_paused(const struct region_state *s, uint32_t group);
 bool region_can_apply_records(const struct region_state *s, uint32_t group);
 /* True if anti-entropy has copied entries from records that the applied version vector does not
  * include yet. */
-bool region_data_is_ahead_of_version_vector(const struct region_state *s, uint32_t group);
+bool region_has_partial_anti_entropy_data(const struct region_state *s, uint32_t group);
 void region_advance_stable_vector(struct region_state *s, uint32_t group,
                                   const struct region_vector *v);
 /* Begins a store transaction, unless this command already has one. */
@@ -210,7 +213,7 @@ static inline const struct region_table *state_table(const struct region_state *
 enum there { THERE_NOTHING, THERE_VALUE, THERE_DELETED };
 
 /* The value or tombstone of a key, user, role or CRDT part, from this region or another. */
-struct entry {
+struct region_entry {
     struct span key;
     uint8_t space, there;
     bool past;    /* true if this is an older version from the sending region's key history */
@@ -224,43 +227,44 @@ struct entry {
     struct span value;
 };
 
-static inline bool entry_is_in_vector(const struct entry *e, const struct region_vector *v)
+static inline bool entry_is_in_vector(const struct region_entry *e, const struct region_vector *v)
 {
     return e->number <= region_vector_get(v, e->origin);
 }
 
-static inline bool entry_is_user_or_role(const struct entry *e)
+static inline bool entry_is_user_or_role(const struct region_entry *e)
 {
     return e->space == REGION_USER || e->space == REGION_ROLE;
 }
 
-static inline bool entry_is_marker(const struct entry *e)
+static inline bool entry_is_marker(const struct region_entry *e)
 {
     return e->space == REGION_KEY && region_is_revocation_marker(e->key);
 }
 
 /* True if e is a replicated value or tombstone whose record has not been discarded. */
-static inline bool entry_is_valid(const struct entry *e)
+static inline bool entry_is_valid(const struct region_entry *e)
 {
     return e->there && !e->fate;
 }
 
-void region_entry_encode(const struct entry *e, struct buf *out);
-void region_entry_decode(struct decoder *in, struct entry *out);
-struct entry region_entry_from_kv_version(const struct region_state *s, const struct kv_version *v);
+void region_entry_encode(const struct region_entry *e, struct buf *out);
+void region_entry_decode(struct decoder *in, struct region_entry *out);
+struct region_entry region_entry_from_kv_version(const struct region_state *s,
+                                                 const struct kv_version *v);
 /* Converts a stored tombstone, user, role or CRDT part to an entry. */
-struct entry region_entry_from_non_kv_item(const struct region_state *s,
-                                           const struct non_kv_item *x);
-struct entry region_entry_find(const struct region_state *s, uint8_t space, struct span key);
+struct region_entry region_entry_from_non_kv_item(const struct region_state *s,
+                                                  const struct non_kv_item *x);
+struct region_entry region_entry_find(const struct region_state *s, uint8_t space, struct span key);
 /* Returns the id of the entry's replication group, or 0 if its key is local to this region. */
-uint32_t region_entry_group_id(const struct region_state *s, const struct entry *e);
-uint64_t region_entry_home_move_count(const struct region_state *s, const struct entry *e);
-int region_entry_compare(const struct region_state *s, const struct entry *a,
-                         const struct entry *b);
-struct kv_stamp region_entry_make_write_stamp(struct region_state *s, uint32_t group,
-                                              const struct entry *e);
+uint32_t region_entry_group_id(const struct region_state *s, const struct region_entry *e);
+uint64_t region_entry_home_generation(const struct region_state *s, const struct region_entry *e);
+int region_entry_compare(const struct region_state *s, const struct region_entry *a,
+                         const struct region_entry *b);
+struct kv_stamp region_entry_make_kv_stamp(struct region_state *s, uint32_t group,
+                                           const struct region_entry *e);
 /* Stores e as its key's entry. THERE_NOTHING removes the existing entry. */
-void region_entry_store(struct region_state *s, uint32_t group, const struct entry *e);
+void region_entry_store(struct region_state *s, uint32_t group, const struct region_entry *e);
 
 /* ---- extra.c: replicated items outside the key-value store ---- */
 
@@ -271,13 +275,13 @@ struct non_kv_item *non_kv_item_find(const struct region_state *s, uint8_t space
 typedef void non_kv_visit(void *context, struct alloc *alloc, struct non_kv_item *x);
 void non_kv_items_visit(const struct region_state *s, uint8_t space, struct span prefix,
                         non_kv_visit *visit, void *context);
-void non_kv_item_add(struct region_state *s, uint32_t group, const struct entry *e,
+void non_kv_item_add(struct region_state *s, uint32_t group, const struct region_entry *e,
                      struct kv_stamp stamp);
 /*
  * Overwrites the stored tombstone, user, role or CRDT part x with e in place, which saves the three
  * tree searches of non_kv_item_add. Returns false if x cannot be reused.
  */
-bool non_kv_item_update(struct region_state *s, struct non_kv_item *x, const struct entry *e,
+bool non_kv_item_update(struct region_state *s, struct non_kv_item *x, const struct region_entry *e,
                         struct kv_stamp stamp);
 void non_kv_item_remove(struct region_state *s, struct non_kv_item *x); /* x may be NULL */
 void non_kv_items_free_removed(struct region_state *s); /* does nothing while a snapshot is open */
@@ -287,30 +291,33 @@ void region_gc_stable_tombstones(struct region_state *s, uint32_t group, int64_t
 /* Call for each item loaded from a checkpoint, to recompute s->held. That counter includes `x` if
  * it is a tombstone that all current regions have, and so is kept only in case a removed region
  * returns. */
-void non_kv_item_count_if_retained_tombstone(struct region_state *s, struct non_kv_item *x);
+void non_kv_item_update_tombstone_count(struct region_state *s, struct non_kv_item *x);
 
 /* ---- hidden.c: entries that a comparison has overwritten ahead of the version vector ---- */
 
-/* Saves the local entry `here`, so that it can be restored if anti-entropy is aborted. Call before
- * anti-entropy replaces it with `theirs`. */
-void anti_entropy_save_local_entry_for_abort(struct region_state *s, uint32_t group,
-                                             const struct entry *here, const struct entry *theirs);
-/* Call when a replicated write `loser` loses to the local entry `here`. If `here` was copied by an
+/* Saves the entry `local`, so that it can be restored if anti-entropy is aborted. Call before
+ * anti-entropy replaces it with `remote`. */
+void anti_entropy_save_undo_entry(struct region_state *s, uint32_t group,
+                                  const struct region_entry *local,
+                                  const struct region_entry *remote);
+/* Call when a replicated write `loser` loses to the entry `local`. If `local` was copied by an
  * anti-entropy run that is still unfinished, aborting that run would remove it, and `loser` should
  * then win. So this saves `loser`, unless a newer value is already saved. */
-void anti_entropy_save_losing_write_for_abort(struct region_state *s, uint32_t group,
-                                              const struct entry *here, const struct entry *loser);
-/* Call when a replicated write `loser` loses to the local entry `here`. Saves `loser` if the
- * timestamp of `here` could still be corrected for a wrong clock (restamp.c), because `loser` might
- * then win. */
-void region_save_loser_for_clock_correction(struct region_state *s, uint32_t group,
-                                            const struct entry *here, const struct entry *loser);
+void anti_entropy_update_undo_entry(struct region_state *s, uint32_t group,
+                                    const struct region_entry *local,
+                                    const struct region_entry *loser);
+/* Call when a replicated write `loser` loses to the entry `local`. Saves `loser` if the
+ * timestamp of `local` could still be corrected for a wrong clock (restamp.c), because `loser`
+ * might then win. */
+void clock_correction_save_losing_write(struct region_state *s, uint32_t group,
+                                        const struct region_entry *local,
+                                        const struct region_entry *loser);
 /* True if `e` is a write of this region that some region has not confirmed. */
-bool region_entry_is_unconfirmed_local_write(const struct region_state *s, uint32_t group,
-                                             const struct entry *e);
-/* Finds the saved entry that `here` overwrote or defeated. */
-bool region_find_overwritten_entry(const struct region_state *s, const struct entry *here,
-                                   struct entry *out);
+bool region_entry_is_unacked_local_write(const struct region_state *s, uint32_t group,
+                                         const struct region_entry *e);
+/* Finds the saved entry that `local` overwrote or defeated. */
+bool region_find_overwritten_entry(const struct region_state *s, const struct region_entry *local,
+                                   struct region_entry *out);
 
 /* ---- pin.c: a snapshot of one group, unaffected by later writes ---- */
 
@@ -336,43 +343,46 @@ const struct non_kv_item *region_snapshot_next_non_kv_item(struct region_snapsho
 /* region_snapshot_scan_step passes the snapshot's entries (including discarded ones) and conflicts
  * to this callback, until it returns false or the step's budget is used up.
  * region_snapshot_scan_step returns true if more remain. */
-typedef bool pin_visit(void *context, const struct entry *e);
+typedef bool pin_visit(void *context, const struct region_entry *e);
 bool region_snapshot_scan_step(struct region_snapshot *p, pin_visit *visit, void *context);
 
 /* ---- conflict.c ---- */
 
-static inline bool entry_is_conflict(const struct entry *e)
+static inline bool entry_is_conflict(const struct region_entry *e)
 {
     return e->space == REGION_KEY && span_starts(e->key, keys_prefix(KEYS_CONFLICT));
 }
 /* Stores a conflict. If `why` is NULL, the reason is derived from the two entries. */
-void conflict_add(struct region_state *s, uint32_t group, const struct entry *lost,
-                  const struct entry *won, const char *why);
-/* Encodes the conflict between `lost` and `won` as an entry for a REGION_DO_ENTRY command, and
- * appends it to `out`. Returns false if nothing is lost, if `lost` is a CRDT part, or if the
+void conflict_add(struct region_state *s, uint32_t group, const struct region_entry *loser,
+                  const struct region_entry *winner, const char *why);
+/* Encodes the conflict between `loser` and `winner` as an entry for a REGION_DO_ENTRY command, and
+ * appends it to `out`. Returns false if nothing is lost, if `loser` is a CRDT part, or if the
  * conflict is too large. */
-bool conflict_encode_entry(const struct region_state *s, uint32_t group, const struct entry *lost,
-                           const struct entry *won, struct buf *out);
-/* Stores `lost` as a conflict, after the home region has overwritten it to enforce a revocation. */
-void conflict_add_for_revocation(struct region_state *s, const struct entry *lost,
-                                 const struct entry *won, uint64_t revoker);
-/* Deletes the conflict in which the write `lost` is the loser, if there is one. */
-void conflict_remove(struct region_state *s, const struct entry *lost);
+bool conflict_encode_entry(const struct region_state *s, uint32_t group,
+                           const struct region_entry *loser, const struct region_entry *winner,
+                           struct buf *out);
+/* Stores `loser` as a conflict, after the home region has overwritten it to enforce a
+ * revocation. */
+void conflict_add_revoked_write(struct region_state *s, const struct region_entry *loser,
+                                const struct region_entry *winner, uint64_t revoker);
+/* Deletes the conflict in which the write `loser` is the loser, if there is one. */
+void conflict_remove(struct region_state *s, const struct region_entry *loser);
 /* Stores a conflict that was received from another region. */
-void conflict_store_from_remote(struct region_state *s, const struct entry *e);
+void conflict_store_from_remote(struct region_state *s, const struct region_entry *e);
 
 /* ---- keyring.c ---- */
 
-/* If `lost`, the losing write of a conflict, contains encryption keys that `won` lacks, archives
- * them so that data encrypted with them stays readable. Returns true if nothing else is lost, so
- * that no conflict needs to be stored. */
-bool keyring_save_keys_of_losing_write(struct region_state *s, const struct entry *lost,
-                                       const struct entry *won);
-/* Call when another region's write `next` replaces `here` in the normal order, without a conflict.
- * If `next` destroys versions of a transit key while two regions may both be acting as home, saves
- * `here` as a conflict anyway. The other home may have encrypted data with those versions. */
-void keyring_save_conflict_if_keys_destroyed(struct region_state *s, const struct entry *here,
-                                             const struct entry *next);
+/* If `loser`, the losing write of a conflict, contains encryption keys that `winner` lacks,
+ * archives them so that data encrypted with them stays readable. Returns true if nothing else is
+ * lost, so that no conflict needs to be stored. */
+bool keyring_archive_keys_lost_in_conflict(struct region_state *s, const struct region_entry *loser,
+                                           const struct region_entry *winner);
+/* Call when another region's write `incoming` replaces `local` in the normal order, without a
+ * conflict. If `incoming` destroys versions of a transit key while two regions may both be acting
+ * as home, saves `local` as a conflict anyway. The other home may have encrypted data with those
+ * versions. */
+void keyring_back_up_before_key_deletion(struct region_state *s, const struct region_entry *local,
+                                         const struct region_entry *incoming);
 
 /* ---- write.c ---- */
 
@@ -380,8 +390,8 @@ uint64_t region_next_hlc(const struct region_state *s);
 /* Sets the timestamp, writer id and record number of `e` to those of the next record that this
  * region will write. */
 void region_set_entry_timestamp_and_record_id(const struct region_state *s, uint32_t group,
-                                              uint64_t hlc, struct entry *e);
-struct region_op region_op_from_entry(const struct entry *e);
+                                              uint64_t hlc, struct region_entry *e);
+struct region_op region_op_from_entry(const struct region_entry *e);
 struct region_record_stamp region_write_replication_record(struct region_state *s, uint32_t group,
                                                            uint64_t hlc,
                                                            const struct region_op *ops, size_t n,
@@ -390,7 +400,7 @@ struct region_record_stamp region_write_replication_record(struct region_state *
  * Updates the writer's version vector entry and cumulative hash for an applied record, whether this
  * region or another wrote it.
  */
-void region_advance_applied_position(struct region_state *s, uint32_t group, uint64_t origin,
+void region_advance_applied_position(struct region_state *s, uint32_t group, uint64_t writer_id,
                                      const struct region_record *r, struct span bytes);
 /* Replicates a key, user or role in a new record, if it was written before its prefix was shared or
  * its record was discarded after a fork. When timestamps from a wrong clock are being corrected
@@ -402,8 +412,8 @@ void region_rereplicate_entry(struct region_state *s, uint8_t space, struct span
 
 /* Gives `e`, a write made with a wrong clock, its corrected timestamp before it is replicated
  * again. Returns false if `e` now loses to another region's write, which has then replaced it. */
-bool clock_correction_set_entry_timestamp(struct region_state *s, uint32_t group, struct entry *e,
-                                          uint64_t hlc, int64_t now_ms);
+bool clock_correction_set_entry_timestamp(struct region_state *s, uint32_t group,
+                                          struct region_entry *e, uint64_t hlc, int64_t now_ms);
 
 /* ---- era.c ---- */
 
@@ -421,11 +431,11 @@ void failover_epoch_bump_after_data_loss(struct region_state *s,
                                          struct span earlier_home, int64_t now_ms);
 /* Gives an entry that is replicated again after a fork a version number from a new range (era.h).
  * Does nothing unless this region is the key's home. */
-void region_assign_new_version_to_diverged_write(struct region_state *s, struct entry *e,
-                                                 int64_t now_ms);
+void region_renumber_entry_after_fork(struct region_state *s, struct region_entry *e,
+                                      int64_t now_ms);
 /* True if a write to e's key that arrives now may have been made while two regions both acted as
  * its home. */
-bool region_write_may_be_split_brain(const struct region_state *s, const struct entry *e);
+bool region_write_may_be_split_brain(const struct region_state *s, const struct region_entry *e);
 
 /* The state that is carried over when a prefix's sharing rule is replaced (reshare.c), so that its
  * version numbers keep rising (era.h). */
@@ -433,56 +443,58 @@ struct saved_failover_epoch {
     struct span prefix; /* empty if there is nothing to carry over */
     uint64_t takeovers;
 };
-struct saved_failover_epoch failover_epoch_save_for_rule_change(const struct region_state *s,
-                                                                struct arena *arena);
-void failover_epoch_restore_saved(struct region_state *s, struct saved_failover_epoch carry,
-                                  int64_t now_ms);
+struct saved_failover_epoch failover_epoch_save(const struct region_state *s, struct arena *arena);
+void failover_epoch_restore(struct region_state *s, struct saved_failover_epoch saved,
+                            int64_t now_ms);
 /* Raises this home region's range of version numbers (era.h) above the versions that the prefix's
  * keys got under earlier sharing rules. */
-void failover_epoch_bump_past_key_versions(struct region_state *s,
-                                           const struct region_prefix_rule *rule, int64_t now_ms);
+void failover_epoch_raise_above_existing_versions(struct region_state *s,
+                                                  const struct region_prefix_rule *rule,
+                                                  int64_t now_ms);
 /* For each prefix that this region is about to share as its home, picks a range of version numbers
- * above those that its keys already have (failover_epoch_bump_past_key_versions). */
+ * above those that its keys already have (failover_epoch_raise_above_existing_versions). */
 void failover_epoch_bump_for_new_prefixes(struct region_state *s, int64_t now_ms);
 
 /* ---- revocation.c ---- */
 
 /* If e is the revocation marker of a deleted user, returns the user's name. Otherwise returns an
  * empty span. */
-struct span revocation_get_deleted_user(const struct region_state *s, const struct entry *e);
+struct span revocation_get_deleted_user(const struct region_state *s, const struct region_entry *e);
 /* Prepares a revocation marker (revocation.c) for each grant that a local write has revoked. */
-void revocation_on_local_write(struct region_state *s, const struct entry *before,
-                               const struct entry *after);
+void revocation_on_local_write(struct region_state *s, const struct region_entry *before,
+                               const struct region_entry *after);
 /* Like region_write_replication_record for AUTH_GROUP, but adds the markers that
  * revocation_on_local_write prepared. */
 void region_write_auth_replication_record(struct region_state *s, uint64_t hlc,
                                           const struct region_op *ops, size_t n,
-                                          const struct region_write_info *about);
-/* True if the deletion `lost` takes effect although it lost to `won`. Its writer also deleted the
- * enclosing Vault mount or AppRole, so the home region will delete `won`. */
-bool revocation_will_delete_winning_write(const struct region_state *s, const struct entry *lost,
-                                          const struct entry *won);
-/* True if revocation markers will apply every change of the losing write `lost` to the winning
- * secret `won`. */
-bool revocations_cover_losing_secret_write(const struct region_state *s, const struct entry *lost,
-                                           const struct entry *won);
+                                          const struct region_write_info *write_info);
+/* True if the deletion `loser` takes effect although it lost to `winner`. Its writer also deleted
+ * the enclosing Vault mount or AppRole, so the home region will delete `winner`. */
+bool revocation_overrides_conflict_winner(const struct region_state *s,
+                                          const struct region_entry *loser,
+                                          const struct region_entry *winner);
+/* True if revocation markers will apply every change of the losing write `loser` to the winning
+ * secret `winner`. */
+bool revocation_makes_secret_conflict_redundant(const struct region_state *s,
+                                                const struct region_entry *loser,
+                                                const struct region_entry *winner);
 /* True if `e` is a secret, and the region that wrote `e` has also written a revocation marker for
  * that secret, for example by destroying a version. */
-bool revocation_writer_marked_secret(const struct region_state *s, const struct entry *e);
+bool secret_has_own_revocation_marker(const struct region_state *s, const struct region_entry *e);
 
-/* Call before storing the secret `lost` as a conflict. Erases the versions that another home region
- * has destroyed, so that the conflict does not preserve their data. */
-void revocation_erase_destroyed_versions(const struct region_state *s, struct entry *lost,
-                                         struct arena *arena);
+/* Call before storing the secret `loser` as a conflict. Erases the versions that another home
+ * region has destroyed, so that the conflict does not preserve their data. */
+void revocation_erase_destroyed_secret_versions(const struct region_state *s,
+                                                struct region_entry *loser, struct arena *arena);
 /* True if the deletion e has a revocation marker, so that it takes effect even if it loses to a
  * concurrent write. */
-bool deletion_has_revocation_marker(const struct region_state *s, const struct entry *e);
+bool deletion_has_revocation_marker(const struct region_state *s, const struct region_entry *e);
 /* True if the revocation marker's record was discarded, but revocation_remove_all_revoked_grants
  * will replicate the marker again. */
-bool revocation_needs_rereplication(const struct region_state *s, struct span marker);
+bool revocation_marker_will_be_resent(const struct region_state *s, struct span marker);
 /* Call after applying another region's record. If this is the home region, removes revoked grants
  * from the entries that the record affects. */
-void revocation_on_remote_record(struct region_state *s, uint64_t origin,
+void revocation_on_remote_record(struct region_state *s, uint64_t writer_id,
                                  const struct region_record *r);
 /* In the home region, removes revoked grants from all entries. `before` is the version vector from
  * before the anti-entropy run that has just ended, or NULL. */
@@ -491,12 +503,13 @@ void revocation_remove_all_revoked_grants(struct region_state *s,
 
 /* ---- denylist.c: revoked tokens and certificates ---- */
 
-/* True if anti-entropy must keep our entry `here` although its record was discarded. That is the
- * case if `here` revokes a token or certificate, and the source region's entry `theirs` revokes
+/* True if anti-entropy must keep our entry `local` although its record was discarded. That is the
+ * case if `local` revokes a token or certificate, and the source region's entry `remote` revokes
  * less. */
-bool denylist_must_keep_local_entry(const struct region_state *s, const struct entry *here,
-                                    const struct entry *theirs);
-/* Replicates again the entries that denylist_must_keep_local_entry has kept. */
+bool denylist_local_entry_is_stricter(const struct region_state *s,
+                                      const struct region_entry *local,
+                                      const struct region_entry *remote);
+/* Replicates again the entries that denylist_local_entry_is_stricter has kept. */
 void denylist_replicate_entries_again(struct region_state *s);
 
 /* ---- receive.c: applying the records of other regions ---- */
@@ -504,7 +517,7 @@ void denylist_replicate_entries_again(struct region_state *s);
 enum err region_apply_remote_record(struct region_state *s, const struct region_command *c,
                                     struct arena *arena, uint8_t *outcome);
 void region_apply_home_change_op(struct region_state *s, const struct region_op *op,
-                                 struct region_record_stamp mark);
+                                 struct region_record_stamp stamp);
 
 /* ---- merge.c: the log commands of an anti-entropy comparison ---- */
 
@@ -531,14 +544,15 @@ enum err anti_entropy_merge_entry(struct region_state *s, const struct region_co
 enum err anti_entropy_finish_merge(struct region_state *s, const struct region_command *c,
                                    struct arena *arena);
 void anti_entropy_abort_merge(struct region_state *s, uint32_t group);
-bool anti_entropy_entry_needs_repair(const struct region_state *s, const struct entry *theirs);
-/* Finds the value that the local entry `here` overwrote, if `here` is another region's write that
+bool anti_entropy_entry_needs_repair(const struct region_state *s,
+                                     const struct region_entry *remote);
+/* Finds the value that the entry `local` overwrote, if `local` is another region's write that
  * has since been discarded. This happens when anti-entropy copies a write and the source region is
  * lost before the run completes. Returns false if there is no such value. */
-bool anti_entropy_find_overwritten_value(const struct region_state *s, const struct entry *here,
-                                         struct entry *out);
+bool anti_entropy_find_undo_entry(const struct region_state *s, const struct region_entry *local,
+                                  struct region_entry *out);
 bool anti_entropy_must_discard_entry(const struct region_state *s, uint32_t group,
-                                     const struct entry *here);
+                                     const struct region_entry *local);
 enum err anti_entropy_apply_repair_command(struct region_state *s, const struct region_command *c);
 
 /* ---- origin.c ---- */
@@ -557,7 +571,8 @@ void writer_id_on_region_table_change(struct region_state *s,
 void region_on_history_diverged(struct region_state *s, const struct region_command *c,
                                 int64_t now_ms);
 void writer_id_encode_final_positions(const struct region_state *s,
-                                      const struct writer_final_position *endings, struct buf *out);
+                                      const struct writer_final_position *positions,
+                                      struct buf *out);
 enum err region_switch_to_new_writer_id(struct region_state *s, const struct region_command *c,
                                         int64_t now_ms, struct arena *arena);
 void region_resume_writes(struct region_state *s);
@@ -568,17 +583,18 @@ bool region_has_replicated_data(const struct region_state *s);
 
 /* Returns the sharing rule of the prefix that contains a key or a CRDT part, or NULL. */
 const struct region_prefix_rule *region_entry_find_prefix_rule(const struct region_state *s,
-                                                               const struct entry *e);
+                                                               const struct region_entry *e);
 /* True if e, received in a record of this group, was written before its prefix's sharing rule was
  * last replaced. */
 bool region_entry_predates_prefix_rule(const struct region_state *s, uint32_t group,
-                                       const struct entry *e);
+                                       const struct region_entry *e);
 /* True if `e` was replicated under an earlier sharing rule of its prefix. Every region under that
  * rule had `e`, because a rule is replaced only once they all have the same writes. */
-bool region_entry_synced_under_old_prefix_rule(const struct region_state *s, const struct entry *e);
+bool region_entry_replicated_under_old_rule(const struct region_state *s,
+                                            const struct region_entry *e);
 /* Stores as a conflict a write that was made under an earlier sharing rule and arrived after that
  * rule was replaced. */
-void region_save_late_write_as_conflict(struct region_state *s, const struct entry *late);
+void region_save_late_write_as_conflict(struct region_state *s, const struct region_entry *late);
 /* Call after sharing rules were replaced. Moves CRDT parts to their new replication group, and
  * drops the items that are no longer needed. */
 void region_move_crdt_parts_to_new_group(struct region_state *s);

@@ -4,14 +4,14 @@
 /* Uses each record's number as its hash. */
 static void keep_hashes(struct region_state *s, uint64_t first, uint64_t last)
 {
-    struct row *row = &s->rows.items[0];
+    struct writer_state *row = &s->rows.items[0];
     for (row->chain = first; row->chain <= last; row->chain++)
-        region_save_local_record_hash(s, row, row->chain);
+        region_save_chain_hash(s, row, row->chain);
 }
 
 static bool has_hashes(const struct region_state *s, uint64_t first, uint64_t last)
 {
-    while (first <= last && region_find_local_record_hash(&s->rows.items[0], first) == first)
+    while (first <= last && region_find_chain_hash(&s->rows.items[0], first) == first)
         first++;
     return first > last;
 }
@@ -42,12 +42,12 @@ TEST(region_state_keeps_oldest_and_newest_hashes)
     keep_hashes(s, 1, LAST);
     s = reload(s);
     EXPECT(has_hashes(s, 1, MAX) && has_hashes(s, LAST - MAX + 1, LAST));
-    EXPECT(!region_find_local_record_hash(&s->rows.items[0], 2 * MAX));
+    EXPECT(!region_find_chain_hash(&s->rows.items[0], 2 * MAX));
 
-    region_drop_local_record_hashes(s, &s->rows.items[0], 2 * MAX);
+    region_drop_chain_hashes(s, &s->rows.items[0], 2 * MAX);
     keep_hashes(s, LAST + 1, LAST + 10);
     s = reload(s);
-    EXPECT(!region_find_local_record_hash(&s->rows.items[0], 1) &&
+    EXPECT(!region_find_chain_hash(&s->rows.items[0], 1) &&
            has_hashes(s, LAST - MAX + 1, LAST + 10));
     region_state_close(s);
     kv_close(kv);

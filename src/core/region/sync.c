@@ -19,65 +19,65 @@ struct region_sync *region_sync_open(struct alloc *alloc, struct region_state *c
     return y;
 }
 
-void region_sync_set_leader(struct region_sync *y, bool leads)
+void region_sync_set_leader(struct region_sync *sync, bool leads)
 {
-    if (y->leads == leads)
+    if (sync->leads == leads)
         return;
-    y->leads = leads;
-    y->exchange.peer = NULL;
-    y->exchange.waits = false;
-    anti_entropy_close(y);
-    region_rereplication_stop(y);
-    prefix_rule_change_cleanup_stop(y);
-    y->bisection.version = 0;
-    y->restamp = (struct restamp){ 0 };
-    y->pending = 0;
-    y->status.no_source = false;
-    for (size_t i = 0; i < y->peers.n; i++)
+    sync->leads = leads;
+    sync->exchange.peer = NULL;
+    sync->exchange.waits = false;
+    anti_entropy_close(sync);
+    region_rereplication_stop(sync);
+    prefix_rule_change_cleanup_stop(sync);
+    sync->bisection.version = 0;
+    sync->restamp = (struct restamp){ 0 };
+    sync->pending = 0;
+    sync->status.no_source = false;
+    for (size_t i = 0; i < sync->peers.n; i++)
         for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++)
-            y->peers.items[i]->groups[group].differs = false;
+            sync->peers.items[i]->groups[group].differs = false;
 }
 
-void region_sync_close(struct region_sync *y)
+void region_sync_close(struct region_sync *sync)
 {
-    if (!y)
+    if (!sync)
         return;
-    region_sync_set_leader(y, false);
-    sync_peers_close(y);
-    region_vector_close(&y->frozen, y->alloc);
-    buf_close(&y->bytes);
-    buf_close(&y->exchange.question);
-    buf_close(&y->exchange.answer);
-    mem_free(y->alloc, y, sizeof(*y));
+    region_sync_set_leader(sync, false);
+    sync_peers_close(sync);
+    region_vector_close(&sync->frozen, sync->alloc);
+    buf_close(&sync->bytes);
+    buf_close(&sync->exchange.question);
+    buf_close(&sync->exchange.answer);
+    mem_free(sync->alloc, sync, sizeof(*sync));
 }
 
 /* ---- commands ---- */
 
-void sync_propose(struct region_sync *y, struct region_command c)
+void sync_propose(struct region_sync *sync, struct region_command c)
 {
-    y->pending++;
-    y->io.propose(y->io.context, &c);
+    sync->pending++;
+    sync->io.propose(sync->io.context, &c);
 }
 
-void region_sync_on_applied(struct region_sync *y)
+void region_sync_on_applied(struct region_sync *sync)
 {
-    y->pending -= y->pending > 0;
+    sync->pending -= sync->pending > 0;
 }
 
-struct buf *sync_get_scratch_buffer(struct region_sync *y)
+struct buf *sync_get_scratch_buffer(struct region_sync *sync)
 {
-    buf_reset(&y->bytes);
-    return &y->bytes;
+    buf_reset(&sync->bytes);
+    return &sync->bytes;
 }
 
-void sync_propose_region_table_change(struct region_sync *y, struct region_change c)
+void sync_propose_region_table_change(struct region_sync *sync, struct region_change c)
 {
-    if (y->now_ms < y->duty_ms)
+    if (sync->now_ms < sync->duty_ms)
         return;
-    y->duty_ms = y->now_ms + SYNC_RETRY_MS;
-    region_change_encode(&c, sync_get_scratch_buffer(y));
-    sync_propose(y,
-                 (struct region_command){ .kind = REGION_DO_CHANGE, .bytes = buf_all(&y->bytes) });
+    sync->duty_ms = sync->now_ms + SYNC_RETRY_MS;
+    region_change_encode(&c, sync_get_scratch_buffer(sync));
+    sync_propose(
+        sync, (struct region_command){ .kind = REGION_DO_CHANGE, .bytes = buf_all(&sync->bytes) });
 }
 
 /* ---- requests to other regions ---- */
@@ -89,11 +89,11 @@ void sync_write_message_header(struct buf *out, uint8_t kind, uint64_t id, uint6
     buf_varint(out, serial);
 }
 
-void sync_begin_peer_exchange(struct region_sync *y, struct peer *p)
+void sync_begin_peer_exchange(struct region_sync *sync, struct peer *p)
 {
-    struct exchange *x = &y->exchange;
+    struct exchange *x = &sync->exchange;
     x->peer = p;
-    x->id = prng_next(&y->random) | 1;
+    x->id = prng_next(&sync->random) | 1;
     x->serial = 0;
     x->waits = false;
     x->asked = x->answered = 0;
@@ -102,30 +102,30 @@ void sync_begin_peer_exchange(struct region_sync *y, struct peer *p)
     buf_shrink(&x->answer, 0);
 }
 
-struct buf *sync_begin_request(struct region_sync *y, enum message_kind kind)
+struct buf *sync_begin_request(struct region_sync *sync, enum message_kind kind)
 {
-    struct exchange *x = &y->exchange;
+    struct exchange *x = &sync->exchange;
     x->asked = (uint8_t)kind;
     buf_reset(&x->question);
     sync_write_message_header(&x->question, x->asked, x->id, ++x->serial);
     return &x->question;
 }
 
-void sync_send_request_to_peer(struct region_sync *y)
+void sync_send_request_to_peer(struct region_sync *sync)
 {
-    struct exchange *x = &y->exchange;
+    struct exchange *x = &sync->exchange;
     x->waits = true;
     x->answered = 0;
-    x->asked_ms = y->now_ms;
-    y->io.ask(y->io.context, name_of(&x->peer->name), buf_all(&x->question));
+    x->asked_ms = sync->now_ms;
+    sync->io.ask(sync->io.context, name_of(&x->peer->name), buf_all(&x->question));
 }
 
-void region_sync_on_reply(struct region_sync *y, struct span from, struct span answer)
+void region_sync_on_reply(struct region_sync *sync, struct span from, struct span answer)
 {
-    struct exchange *x = &y->exchange;
+    struct exchange *x = &sync->exchange;
     struct decoder in = { .rest = answer };
     uint8_t kind = decoder_read_byte(&in, MESSAGE_KINDS - 1);
-    if (!x->waits || x->peer != sync_peer_find(y, from) || decoder_read_u64(&in) != x->id ||
+    if (!x->waits || x->peer != sync_peer_find(sync, from) || decoder_read_u64(&in) != x->id ||
         decoder_read_varint(&in) != x->serial || !kind)
         return;
     buf_reset(&x->answer);
@@ -135,10 +135,10 @@ void region_sync_on_reply(struct region_sync *y, struct span from, struct span a
     x->waits = false;
 }
 
-void region_sync_on_disconnect(struct region_sync *y, struct span region)
+void region_sync_on_disconnect(struct region_sync *sync, struct span region)
 {
-    struct exchange *x = &y->exchange;
-    if (x->waits && x->peer == sync_peer_find(y, region)) {
+    struct exchange *x = &sync->exchange;
+    if (x->waits && x->peer == sync_peer_find(sync, region)) {
         x->waits = false;
         x->answered = MESSAGE_REFUSED;
     }
@@ -165,9 +165,9 @@ static bool peer_has_auth(const struct region_sync *y, uint32_t group)
     return false;
 }
 
-bool region_auth_is_off_but_on_in_peers(const struct region_sync *y, uint32_t group)
+bool region_auth_is_disabled_only_locally(const struct region_sync *sync, uint32_t group)
 {
-    return !auth_enabled((*y->state)->auth) && peer_has_auth(y, group);
+    return !auth_enabled((*sync->state)->auth) && peer_has_auth(sync, group);
 }
 
 static void remember_peer_auth(struct region_sync *y, const struct region_state *s)
@@ -199,7 +199,7 @@ static void expel_silent(struct region_sync *y, const struct region_state *s)
         first = first && i > 0;
     }
     if (region_find_prefix_losing_last_replica(t, silent, 0) ||
-        region_auth_is_off_but_on_in_peers(y, AUTH_GROUP))
+        region_auth_is_disabled_only_locally(y, AUTH_GROUP))
         return;
     if (news && 2 * (t->n_regions - n) + first > t->n_regions)
         sync_propose_region_table_change(y, (struct region_change){ .kind = REGION_CHANGE_EXPEL,
@@ -259,47 +259,47 @@ static void step_while_removed(struct region_sync *y, const struct region_state 
         sync_propose_region_table_change(y, (struct region_change){ .kind = REGION_CHANGE_REJOIN });
 }
 
-bool region_sync_step(struct region_sync *y, int64_t now_ms, int64_t wall_ms)
+bool region_sync_step(struct region_sync *sync, int64_t now_ms, int64_t wall_ms)
 {
-    const struct region_state *s = *y->state;
-    const struct exchange *x = &y->exchange;
-    y->now_ms = now_ms;
-    y->wall_ms = wall_ms;
-    if (!y->leads || y->pending || !s || !regions_current_table(s->table))
+    const struct region_state *s = *sync->state;
+    const struct exchange *x = &sync->exchange;
+    sync->now_ms = now_ms;
+    sync->wall_ms = wall_ms;
+    if (!sync->leads || sync->pending || !s || !regions_current_table(s->table))
         return false;
-    sync_add_peers_from_table(y);
+    sync_add_peers_from_table(sync);
     int64_t patience_ms = x->asked <= MESSAGE_OPEN ? SYNC_OPEN_MS : SYNC_ANSWER_MS;
     if (x->waits &&
         (now_ms - x->asked_ms > patience_ms || now_ms - x->peer->heard_ms > SYNC_SILENT_MS))
-        region_sync_on_disconnect(y, name_of(&x->peer->name));
+        region_sync_on_disconnect(sync, name_of(&x->peer->name));
     if (regions_local_region_removal_reason(s->table)) {
-        step_while_removed(y, s);
+        step_while_removed(sync, s);
         return false;
     }
-    if (region_detect_diverged_history(y))
+    if (region_detect_diverged_history(sync))
         return false;
-    bool more =
-        s->table->renewing ? region_run_writer_id_change_step(y) : region_rereplication_step(y);
-    if (!s->table->renewing && !y->pending)
-        anti_entropy_start_if_needed(y);
-    if (y->comparison && !y->pending)
-        more = anti_entropy_run_step(y) || more;
-    if (!y->pending)
-        more = prefix_rule_change_cleanup_step(y) || more;
-    if (now_ms >= y->stable_ms)
-        each_second(y, s);
+    bool more = s->table->renewing ? region_run_writer_id_change_step(sync)
+                                   : region_rereplication_step(sync);
+    if (!s->table->renewing && !sync->pending)
+        anti_entropy_start_if_needed(sync);
+    if (sync->comparison && !sync->pending)
+        more = anti_entropy_run_step(sync) || more;
+    if (!sync->pending)
+        more = prefix_rule_change_cleanup_step(sync) || more;
+    if (now_ms >= sync->stable_ms)
+        each_second(sync, s);
     return more;
 }
 
-struct region_sync_status region_sync_status(const struct region_sync *y)
+struct region_sync_status region_sync_status(const struct region_sync *sync)
 {
-    struct region_sync_status out = y->status;
-    if (y->comparison && y->exchange.peer)
-        out.source = name_of(&y->exchange.peer->name);
-    for (size_t i = 0; i < y->peers.n; i++)
+    struct region_sync_status out = sync->status;
+    if (sync->comparison && sync->exchange.peer)
+        out.source = name_of(&sync->exchange.peer->name);
+    for (size_t i = 0; i < sync->peers.n; i++)
         for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++)
-            out.repairing =
-                out.repairing || (y->peers.items[i]->groups[group].repair &&
-                                  sync_peer_has_same_region_table(y, y->peers.items[i], group));
+            out.repairing = out.repairing ||
+                            (sync->peers.items[i]->groups[group].repair &&
+                             sync_peer_has_same_region_table(sync, sync->peers.items[i], group));
     return out;
 }

@@ -51,75 +51,77 @@ struct region_sync;
 struct region_sync *region_sync_open(struct alloc *alloc, struct region_state *const *state,
                                      const struct region_io *io,
                                      const struct region_settings *settings);
-void region_sync_close(struct region_sync *y);
+void region_sync_close(struct region_sync *sync);
 /* Records that the state was restored from a backup. Call before any write. This keeps restored
  * keys from being reported as conflicts if their prefix was shared after the backup was taken. */
-void region_sync_on_backup_restored(struct region_sync *y);
+void region_sync_on_backup_restored(struct region_sync *sync);
 /* The local key that stores what region_sync_on_backup_restored recorded, so that it survives
  * restarts and is included in later backups. */
 #define REGION_BACKUP_KEY "confman/failover/backup"
 /* Fills the empty buffer with the value for REGION_BACKUP_KEY. Returns false if nothing needs
  * storing. */
-bool region_sync_encode_backup_restore_marker(struct region_sync *y, struct buf *out);
+bool region_sync_encode_backup_restore_marker(struct region_sync *sync, struct buf *out);
 /* Pass true once this member is leader and has applied an entry of its term; false on step-down. */
-void region_sync_set_leader(struct region_sync *y, bool is_leader);
+void region_sync_set_leader(struct region_sync *sync, bool is_leader);
 /* Call every 100 ms, and after region_sync_on_applied or region_sync_on_reply. Returns true if it
  * must be called again in the next loop iteration. */
-bool region_sync_step(struct region_sync *y, int64_t now_ms, int64_t wall_ms);
+bool region_sync_step(struct region_sync *sync, int64_t now_ms, int64_t wall_ms);
 /* Call when a proposed command was applied, or was rejected before it reached the log. */
-void region_sync_on_applied(struct region_sync *y);
-void region_sync_on_reply(struct region_sync *y, struct span from, struct span reply);
+void region_sync_on_applied(struct region_sync *sync);
+void region_sync_on_reply(struct region_sync *sync, struct span from, struct span reply);
 
 /* ---- beats: the heartbeat payloads with a region's replication positions, sent in both directions
  * ---- */
 
 void region_encode_heartbeat(const struct region_state *s, struct span to, struct buf *out);
-enum err region_sync_on_heartbeat(struct region_sync *y, struct span from, struct span beat,
+enum err region_sync_on_heartbeat(struct region_sync *sync, struct span from, struct span beat,
                                   int64_t now_ms) MUST_CHECK; /* may return ERR_CORRUPT */
 /* Like region_sync_on_heartbeat, for a heartbeat that a third region relayed. It does not show that
  * `from` is directly reachable, so it does not cause requests to be sent there. */
-enum err region_sync_on_relayed_heartbeat(struct region_sync *y, struct span from, struct span beat,
-                                          int64_t now_ms) MUST_CHECK;
+enum err region_sync_on_relayed_heartbeat(struct region_sync *sync, struct span from,
+                                          struct span beat, int64_t now_ms) MUST_CHECK;
 /* Records how fresh the last heartbeat of region `from` is: it shows that region's state at
  * `state_ms` or later. Call right after region_sync_on_heartbeat, if the transit time is known. */
-void region_sync_set_heartbeat_time(struct region_sync *y, struct span from, int64_t state_ms);
-void region_sync_set_rtt(struct region_sync *y, struct span region, int64_t rtt_ms);
+void region_sync_set_heartbeat_time(struct region_sync *sync, struct span from, int64_t state_ms);
+void region_sync_set_rtt(struct region_sync *sync, struct span region, int64_t rtt_ms);
 /* Call when the connection that carries our requests to the region has closed. */
-void region_sync_on_disconnect(struct region_sync *y, struct span region);
+void region_sync_on_disconnect(struct region_sync *sync, struct span region);
 
 /* ---- sending and receiving replication records ---- */
 
 /* True if the group's replication records may be sent to the region now. */
-bool region_sync_may_send(const struct region_sync *y, struct span region, uint32_t group);
+bool region_sync_may_send(const struct region_sync *sync, struct span region, uint32_t group);
 /* True if the named region reports having records that our region wrote and this member lacks. */
-bool region_sync_peer_is_ahead(const struct region_sync *y, struct span region);
+bool region_sync_peer_is_ahead(const struct region_sync *sync, struct span region);
 /* True if the group's replication records may be accepted from the region now. */
-bool region_sync_may_receive(const struct region_sync *y, struct span region, uint32_t group);
+bool region_sync_may_receive(const struct region_sync *sync, struct span region, uint32_t group);
 /*
  * Call when the region cannot send the next records, because it no longer has them or its history
  * differs from ours.
  */
-void region_sync_on_records_unavailable(struct region_sync *y, struct span region, uint32_t group);
+void region_sync_on_records_unavailable(struct region_sync *sync, struct span region,
+                                        uint32_t group);
 
 /* Call before proposing REGION_DO_GOSSIP. If the message's table retires a writer id, our records
  * of that writer may differ from other regions' records with the same numbers. Returns a bit mask
  * of the groups in which the chain hashes cannot prove that they match. */
-uint64_t region_sync_find_possibly_diverged_groups(const struct region_sync *y, struct span gossip);
+uint64_t region_sync_find_possibly_diverged_groups(const struct region_sync *sync,
+                                                   struct span gossip);
 /* After a split brain, adopting the region table in `gossip` discards our side's writes since the
  * split. Returns true if that would silently undo deletions or revocations, because we have already
  * dropped their tombstones. */
-bool region_sync_new_table_would_undo_deletions(const struct region_sync *y, struct span gossip);
+bool region_sync_gossip_would_resurrect_keys(const struct region_sync *sync, struct span gossip);
 
 /* ---- operator requests ---- */
 
 /* Returns the highest write timestamp that another region has already applied. Correcting a wrong
  * clock (REGION_DO_RESTAMP) cannot change such timestamps, so later writes must get higher ones. */
-uint64_t region_sync_max_replicated_hlc(const struct region_sync *y);
+uint64_t region_sync_max_replicated_hlc(const struct region_sync *sync);
 /* Schedules an anti-entropy repair against the named region, or against every region if the name is
  * empty. */
-void region_sync_schedule_repair(struct region_sync *y, struct span region);
+void region_sync_schedule_repair(struct region_sync *sync, struct span region);
 /* Allows catching up from the named region even if that region is still catching up itself. */
-void region_sync_allow_catch_up_from(struct region_sync *y, struct span region);
+void region_sync_force_catch_up_source(struct region_sync *sync, struct span region);
 
 struct region_sync_status {
     struct span source;            /* source region of the running comparison or repair, or empty */
@@ -131,11 +133,11 @@ struct region_sync_status {
     uint64_t rollbacks;
     uint64_t unverified; /* anti-entropy runs that could not rule out diverged histories */
     /* The region table version at which this region last replicated a prefix's existing keys
-     * although they may be outdated (region_copy_is_doubtful). */
+     * although they may be outdated (region_prefix_data_may_be_from_backup). */
     uint64_t doubtful_copy_epoch;
     uint64_t entries; /* entries received by anti-entropy comparisons and repairs */
 };
-struct region_sync_status region_sync_status(const struct region_sync *y);
+struct region_sync_status region_sync_status(const struct region_sync *sync);
 
 struct region_peer_status {
     bool forked;      /* the peer's history diverged: equal record numbers, other contents */
@@ -154,13 +156,13 @@ struct region_peer_status {
      * existing keys, and those records hold no new writes. */
     bool counts_copies;
 };
-struct region_peer_status region_sync_get_peer_status(const struct region_sync *y,
+struct region_peer_status region_sync_get_peer_status(const struct region_sync *sync,
                                                       struct span region);
 
 /* ---- serving anti-entropy requests: one source per incoming connection, on any member ---- */
 
 struct anti_entropy_server;
-struct anti_entropy_server *anti_entropy_server_open(struct region_sync *y, struct span region);
+struct anti_entropy_server *anti_entropy_server_open(struct region_sync *sync, struct span region);
 void anti_entropy_server_close(struct anti_entropy_server *x); /* call before region_sync_close */
 void anti_entropy_server_on_request(struct anti_entropy_server *x, struct span request,
                                     int64_t now_ms);
@@ -170,4 +172,4 @@ bool anti_entropy_server_step(struct anti_entropy_server *x, int64_t now_ms, str
 
 /* True if authentication is off in this region but on in another region of the group. Anybody could
  * then control this region, so it must not become a home region or remove other regions. */
-bool region_auth_is_off_but_on_in_peers(const struct region_sync *y, uint32_t group);
+bool region_auth_is_disabled_only_locally(const struct region_sync *sync, uint32_t group);

@@ -161,47 +161,48 @@ struct region_sync {
 
 /* ---- sync.c ---- */
 
-void sync_propose(struct region_sync *y, struct region_command c);
-struct buf *sync_get_scratch_buffer(struct region_sync *y); /* clears and returns y->bytes */
+void sync_propose(struct region_sync *sync, struct region_command c);
+struct buf *sync_get_scratch_buffer(struct region_sync *sync); /* clears and returns sync->bytes */
 /* Proposes a change of the region table, at most once per SYNC_RETRY_MS. */
-void sync_propose_region_table_change(struct region_sync *y, struct region_change c);
+void sync_propose_region_table_change(struct region_sync *sync, struct region_change c);
 /* Starts a new exchange with p, or ends the current exchange if p is NULL. */
-void sync_begin_peer_exchange(struct region_sync *y, struct peer *p);
+void sync_begin_peer_exchange(struct region_sync *sync, struct peer *p);
 /* Begins a request and returns the buffer for its body. sync_send_request_to_peer sends it. */
-struct buf *sync_begin_request(struct region_sync *y, enum message_kind kind);
-void sync_send_request_to_peer(struct region_sync *y);
+struct buf *sync_begin_request(struct region_sync *sync, enum message_kind kind);
+void sync_send_request_to_peer(struct region_sync *sync);
 void sync_write_message_header(struct buf *out, uint8_t kind, uint64_t id, uint64_t serial);
 
 /* ---- beat.c ---- */
 
-struct peer *sync_peer_find(const struct region_sync *y, struct span name);
-void sync_add_peers_from_table(struct region_sync *y);
-void sync_peers_close(struct region_sync *y);
+struct peer *sync_peer_find(const struct region_sync *sync, struct span name);
+void sync_add_peers_from_table(struct region_sync *sync);
+void sync_peers_close(struct region_sync *sync);
 /* True if the peer is in the replication group, and its recent heartbeat had our version of the
  * region table. */
-bool sync_peer_has_same_region_table(const struct region_sync *y, const struct peer *p,
+bool sync_peer_has_same_region_table(const struct region_sync *sync, const struct peer *p,
                                      uint32_t group);
 /* True if we have applied everything that the peer had at since_ms. The peer must also have our
  * region table, and must neither have a forked history nor be running anti-entropy. */
-bool sync_caught_up_with_peer(const struct region_sync *y, const struct peer *p, uint32_t group,
+bool sync_caught_up_with_peer(const struct region_sync *sync, const struct peer *p, uint32_t group,
                               int64_t since_ms);
-/* Looks up the cumulative hash of a writer's records up to `number`. Returns false if unknown. */
-bool sync_lookup_history_hash(const struct region_sync *y, uint32_t group, uint64_t origin,
-                              uint64_t number, uint64_t *out);
+/* Looks up the cumulative hash of a writer's records up to `record_number`. Returns false if
+ * unknown. */
+bool sync_lookup_chain_hash(const struct region_sync *sync, uint32_t group, uint64_t writer_id,
+                            uint64_t record_number, uint64_t *out);
 /*
  * True if the local cumulative hash of the writer's records up to tail.number differs from
  * tail.chain. False if either hash is unknown.
  */
-bool sync_history_hash_differs_from_local(const struct region_sync *y, uint32_t group,
-                                          uint64_t origin, struct history_position tail);
+bool sync_chain_hash_mismatch(const struct region_sync *sync, uint32_t group, uint64_t writer_id,
+                              struct history_position tail);
 /* Compares a peer's replication positions `h` with ours. Returns the id of a writer whose
  * cumulative hash differs, or 0. If several differ, this region's own id is preferred. Our own id
  * is also returned if we have lost the hash needed to check it. */
-uint64_t sync_find_diverged_writer(const struct region_sync *y, uint32_t group,
+uint64_t sync_find_diverged_writer(const struct region_sync *sync, uint32_t group,
                                    const struct replication_positions *h);
 /* True if this region can serve the group to a region that is catching up. */
 bool sync_can_serve_catch_up(const struct region_state *s, uint32_t group);
-void sync_advance_stable_vector(struct region_sync *y, uint32_t group);
+void sync_advance_stable_vector(struct region_sync *sync, uint32_t group);
 
 /* ---- restamp.c ---- */
 
@@ -211,28 +212,28 @@ enum restamp_step { RESTAMP_WAIT, RESTAMP_SWITCH, RESTAMP_CANCEL };
  * writer id. Sets *valid_hlc to the highest timestamp that needs no correction, which it learns
  * from the other regions' heartbeats. If those do not arrive in time, the correction is cancelled.
  * Before cluster version 24, the switch then happens anyway and no timestamp is corrected. */
-enum restamp_step clock_correction_next_step(struct region_sync *y,
-                                             const struct writer_final_position *endings,
+enum restamp_step clock_correction_next_step(struct region_sync *sync,
+                                             const struct writer_final_position *positions,
                                              uint64_t *valid_hlc);
-void clock_correction_enqueue_write(struct region_sync *y, const struct entry *e);
+void clock_correction_enqueue_write(struct region_sync *sync, const struct region_entry *e);
 bool clock_correction_propose_queued_writes(
-    struct region_sync *y); /* returns false if no writes were queued */
-void clock_correction_clear_write_queue(struct region_sync *y);
+    struct region_sync *sync); /* returns false if no writes were queued */
+void clock_correction_clear_write_queue(struct region_sync *sync);
 
 /* ---- the leader's work; a step returns true if it has more to do at once ---- */
 
-bool region_detect_diverged_history(struct region_sync *y); /* true if it proposed a command */
-bool region_run_writer_id_change_step(struct region_sync *y);
-bool region_rereplication_step(struct region_sync *y);
-void region_rereplication_stop(struct region_sync *y);
-void prefix_rule_activate_next_if_ready(struct region_sync *y);
-bool prefix_rule_change_cleanup_step(struct region_sync *y);
-void prefix_rule_change_cleanup_stop(struct region_sync *y);
-void anti_entropy_start_if_needed(struct region_sync *y);
+bool region_detect_diverged_history(struct region_sync *sync); /* true if it proposed a command */
+bool region_run_writer_id_change_step(struct region_sync *sync);
+bool region_rereplication_step(struct region_sync *sync);
+void region_rereplication_stop(struct region_sync *sync);
+void prefix_rule_activate_next_if_ready(struct region_sync *sync);
+bool prefix_rule_change_cleanup_step(struct region_sync *sync);
+void prefix_rule_change_cleanup_stop(struct region_sync *sync);
+void anti_entropy_start_if_needed(struct region_sync *sync);
 
 /* ---- verify.c ---- */
 
-struct history_check {
+struct fork_check {
     struct peer *source;
     uint32_t group;
     struct replication_positions theirs;
@@ -244,25 +245,25 @@ struct history_check {
     struct region_vector unverified;
 };
 /* Call while the exchange is not waiting. Returns true once all streams have been checked. */
-bool history_check_run_step(struct region_sync *y, struct history_check *v);
+bool fork_check_run_step(struct region_sync *sync, struct fork_check *v);
 /* Directs further requests to the anti-entropy source again, after a request went to the region
  * that wrote a stream. */
-void history_check_switch_to_source_peer(struct region_sync *y, const struct history_check *v);
+void fork_check_switch_to_source_peer(struct region_sync *sync, const struct fork_check *v);
 /* True if the local entry `e` comes from a writer whose history we could not verify against the
  * source region's. The source then may never have had `e`, even though it has applied a record with
  * the same number. */
-bool history_check_peer_may_have_missed_entry(const struct region_sync *y,
-                                              const struct history_check *v, const struct entry *e);
+bool fork_check_peer_may_lack_entry(const struct region_sync *sync, const struct fork_check *v,
+                                    const struct region_entry *e);
 
 /* ---- compare.c ---- */
 
-void anti_entropy_start(struct region_sync *y, struct peer *p, uint32_t group, bool repair);
-bool anti_entropy_run_step(struct region_sync *y);
-void anti_entropy_close(struct region_sync *y);
+void anti_entropy_start(struct region_sync *sync, struct peer *p, uint32_t group, bool repair);
+bool anti_entropy_run_step(struct region_sync *sync);
+void anti_entropy_close(struct region_sync *sync);
 /* Returns the group that an anti-entropy repair is running for, or 0. */
-uint32_t anti_entropy_group_under_repair(const struct region_sync *y);
+uint32_t anti_entropy_group_under_repair(const struct region_sync *sync);
 /* Hashes an entry. The top bits depend only on the key, and select the bucket. */
-uint64_t anti_entropy_hash_entry(uint64_t id, const struct entry *e);
+uint64_t anti_entropy_hash_entry(uint64_t id, const struct region_entry *e);
 
 static inline size_t comparison_bucket_index(uint64_t hash, unsigned bits)
 {
@@ -271,7 +272,7 @@ static inline size_t comparison_bucket_index(uint64_t hash, unsigned bits)
 
 /* True for the entries that anti-entropy compares by hash: values that are not discarded.
  * Tombstones are always sent. */
-static inline bool comparison_uses_hash_for(const struct entry *e)
+static inline bool comparison_uses_hash_for(const struct region_entry *e)
 {
     return e->there == THERE_VALUE && !e->fate;
 }

@@ -255,10 +255,10 @@ int region_find_index_by_name(const struct region_table *t, struct span name)
     return -1;
 }
 
-int region_find_by_writer_id(const struct region_table *t, uint64_t origin)
+int region_find_by_writer_id(const struct region_table *t, uint64_t writer_id)
 {
-    for (size_t i = 0; origin && i < t->n_regions; i++)
-        if (t->regions[i].origin == origin)
+    for (size_t i = 0; writer_id && i < t->n_regions; i++)
+        if (t->regions[i].origin == writer_id)
             return (int)i;
     return -1;
 }
@@ -288,31 +288,31 @@ bool region_is_in_replication_group(const struct region_table *t, struct span na
 }
 
 const struct region_prefix_rule *
-region_find_prefix_losing_last_replica(const struct region_table *t, uint32_t leaving,
-                                       uint32_t unready)
+region_find_prefix_losing_last_replica(const struct region_table *t, uint32_t leaving_mask,
+                                       uint32_t unready_mask)
 {
     for (size_t i = 0; i < t->n_rules; i++) {
         uint32_t holders = region_group_find(t, t->rules[i].group)->regions;
-        if (holders & leaving && !(holders & ~(leaving | unready)))
+        if (holders & leaving_mask && !(holders & ~(leaving_mask | unready_mask)))
             return &t->rules[i];
     }
     return NULL;
 }
 
-const struct region_retired_writer *region_find_retired_writer_id(const struct region_table *t,
-                                                                  uint32_t group, uint64_t origin)
+const struct region_retired_writer *
+region_find_retired_writer_id(const struct region_table *t, uint32_t group, uint64_t writer_id)
 {
     for (size_t i = 0; i < t->n_ended; i++)
-        if (t->ended[i].origin == origin && (!group || t->ended[i].group == group))
+        if (t->ended[i].origin == writer_id && (!group || t->ended[i].group == group))
             return &t->ended[i];
     return NULL;
 }
 
-struct span region_name_for_writer_id(const struct region_table *t, uint64_t origin)
+struct span region_name_for_writer_id(const struct region_table *t, uint64_t writer_id)
 {
-    int at = region_find_by_writer_id(t, origin);
+    int at = region_find_by_writer_id(t, writer_id);
     const struct region_retired_writer *e =
-        at < 0 ? region_find_retired_writer_id(t, 0, origin) : NULL;
+        at < 0 ? region_find_retired_writer_id(t, 0, writer_id) : NULL;
     return at >= 0 ? t->regions[at].name : e ? e->name : SPAN_NONE;
 }
 

@@ -154,26 +154,26 @@ void region_table_encode(const struct region_table *t, struct buf *out);
 enum err region_table_decode(struct span bytes, struct arena *arena,
                              struct region_table *out) MUST_CHECK;
 int region_find_index_by_name(const struct region_table *t, struct span name); /* index, or -1 */
-/* Returns the index of the region whose current writer id is `origin`, or -1. */
-int region_find_by_writer_id(const struct region_table *t, uint64_t origin);
+/* Returns the index of the region whose current writer id is `writer_id`, or -1. */
+int region_find_by_writer_id(const struct region_table *t, uint64_t writer_id);
 /* Returns the rule of exactly this prefix, or NULL. */
 const struct region_prefix_rule *region_get_prefix_rule(const struct region_table *t,
                                                         struct span prefix);
 /* Returns the group with this id, or NULL. */
 const struct region_group *region_group_find(const struct region_table *t, uint32_t id);
 bool region_is_in_replication_group(const struct region_table *t, struct span name, uint32_t group);
-/* Looks up a retired origin (writer id). Returns NULL if the origin is not retired. Group 0 matches
+/* Looks up a retired writer id. Returns NULL if the id is not retired. Group 0 matches
  * any group. */
-const struct region_retired_writer *region_find_retired_writer_id(const struct region_table *t,
-                                                                  uint32_t group, uint64_t origin);
-/* Returns the name of the region that has or had the writer id `origin`. */
-struct span region_name_for_writer_id(const struct region_table *t, uint64_t origin);
+const struct region_retired_writer *
+region_find_retired_writer_id(const struct region_table *t, uint32_t group, uint64_t writer_id);
+/* Returns the name of the region that has or had the writer id `writer_id`. */
+struct span region_name_for_writer_id(const struct region_table *t, uint64_t writer_id);
 bool region_name_is_valid(struct span name);
-/* Returns a shared prefix that would lose its last copy if the regions in the mask `leaving` were
- * removed, or NULL. Copies in the regions of the mask `unready` do not count. */
+/* Returns a shared prefix that would lose its last copy if the regions in the mask `leaving_mask`
+ * were removed, or NULL. Copies in the regions of the mask `unready_mask` do not count. */
 const struct region_prefix_rule *
-region_find_prefix_losing_last_replica(const struct region_table *t, uint32_t leaving,
-                                       uint32_t unready);
+region_find_prefix_losing_last_replica(const struct region_table *t, uint32_t leaving_mask,
+                                       uint32_t unready_mask);
 
 /* ---- a region's replicated table state ---- */
 
@@ -194,7 +194,7 @@ enum writer_retirement_reason regions_local_region_removal_reason(const struct r
 enum writer_retirement_reason regions_writer_id_change_reason(const struct regions *r);
 /* True if this region is listed first in the replication group. The first region does the tasks
  * that must run in only one region. */
-bool regions_local_region_is_first_in_group(const struct regions *r, uint32_t group);
+bool regions_local_is_group_coordinator(const struct regions *r, uint32_t group);
 bool regions_local_region_is_drained(const struct regions *r);
 /* True once every region has confirmed that all its members run cluster version 12. False without a
  * table. Only then may a region write something that an older release would misread. The result
@@ -205,20 +205,20 @@ bool regions_local_region_is_drained(const struct regions *r);
 bool regions_are_all_upgraded(const struct regions *r);
 /* Returns the regions that have not confirmed this region's proposed table, as a bit mask of
  * indexes into that table. */
-uint32_t regions_get_mask_of_missing_table_acks(const struct regions *r);
+uint32_t regions_pending_table_ack_mask(const struct regions *r);
 /*
  * Lists the writer ids of the regions that must have a tombstone before it can be dropped: the
  * group's regions in the current and the proposed table. Writes at most 2 * REGIONS_MAX ids to out.
  * A region that has not reported its id yet is listed as 0, and has no records.
  */
-size_t regions_list_writers_that_need_tombstones(const struct regions *r, uint32_t group,
-                                                 uint64_t *out);
+size_t regions_list_writers_for_tombstone_gc(const struct regions *r, uint32_t group,
+                                             uint64_t *out);
 /*
  * True if the record may be accepted. False for a record after the final record of a retired writer
  * id, and while this region has confirmed a proposal to retire that id.
  */
-bool regions_may_accept_replication_record(const struct regions *r, uint32_t group, uint64_t origin,
-                                           uint64_t number);
+bool regions_may_accept_replication_record(const struct regions *r, uint32_t group,
+                                           uint64_t writer_id, uint64_t number);
 
 /* ---- which region may write a key ---- */
 
@@ -250,9 +250,9 @@ struct region_record_stamp { /* a timestamp that orders two changes of a home re
 /* These apply a home handover (REGION_OP_HAND) or takeover (REGION_OP_HOME) from any region's
  * record. They return ERR_CORRUPT if the operation's body is malformed. */
 enum err regions_apply_home_handover(struct regions *r, struct span body,
-                                     struct region_record_stamp mark) MUST_CHECK;
+                                     struct region_record_stamp stamp) MUST_CHECK;
 enum err regions_apply_home_takeover(struct regions *r, struct span body,
-                                     struct region_record_stamp mark) MUST_CHECK;
+                                     struct region_record_stamp stamp) MUST_CHECK;
 /* The ways in which the leader or an operator moves a prefix's home region. Stored in the log:
  * never renumber. */
 enum region_move_kind {
@@ -279,11 +279,11 @@ enum err regions_prepare_home_move(const struct regions *r, const struct region_
 /* Finds a step that the leader must propose automatically: REGION_MOVE_TAKE or REGION_MOVE_OPEN.
  * Returns false if there is none. The caller must delay REGION_MOVE_OPEN until every key below the
  * prefix has been replicated. */
-bool regions_find_due_home_move(const struct regions *r, struct region_home_move *out);
+bool regions_next_home_move_step(const struct regions *r, struct region_home_move *out);
 /* Returns how often the key's home region had moved when the given record was written, as far as
  * the record's writer knew. */
-uint64_t regions_home_move_count_at_record(const struct regions *r, struct span key,
-                                           uint64_t origin, uint64_t number);
+uint64_t regions_home_generation_at_record(const struct regions *r, struct span key,
+                                           uint64_t writer_id, uint64_t record_number);
 
 /* The state of a prefix's home, for status output. */
 struct region_home_status {

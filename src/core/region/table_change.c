@@ -149,7 +149,7 @@ static enum err add_region(const struct regions *r, const struct region_change *
         inherit_groups(d, c->name);
     d->groups[0].regions |= UINT32_C(1) << t->n_regions;
     d->regions[t->n_regions++] = (struct region_info){ c->name, 0, c->urls, c->n_urls };
-    return region_table_adds_empty_holder(r, t) ? ERR_REGION_JOINING : ERR_OK;
+    return region_table_adds_replica_without_data(r, t) ? ERR_REGION_JOINING : ERR_OK;
 }
 
 /* Adds this region to the table again after its removal, in the groups that it was in before. */
@@ -333,7 +333,7 @@ static void hand_over_copies(const struct regions *r, struct draft *d)
         if (region_is_in_replication_group(&d->table, heir, rule->group))
             rule->founder = rule->heir = heir;
         else if (r->restore_rules && heir.len)
-            rule->heir = rule->founder; /* see region_copy_is_doubtful */
+            rule->heir = rule->founder; /* see region_prefix_data_may_be_from_backup */
     }
 }
 
@@ -477,8 +477,8 @@ static bool only_adds_regions(const struct region_table *t, const struct region_
            regions != was && !(was & ~regions);
 }
 
-bool region_change_extends_previous_group(const struct region_table *t,
-                                          const struct region_change *c)
+bool region_change_only_grows_previous_group(const struct region_table *t,
+                                             const struct region_change *c)
 {
     const struct region_prefix_rule *rule =
         c->kind == REGION_CHANGE_RULE && c->n_names ? region_get_prefix_rule(t, c->prefix) : NULL;
@@ -488,7 +488,8 @@ bool region_change_extends_previous_group(const struct region_table *t,
     return false;
 }
 
-bool region_table_adds_empty_holder(const struct regions *r, const struct region_table *next)
+bool region_table_adds_replica_without_data(const struct regions *r,
+                                            const struct region_table *next)
 {
     const struct region_table *t = &r->now.table;
     for (size_t i = 0; r->restore_rules && i < t->n_rules; i++) {
@@ -527,7 +528,7 @@ static enum err change_rule(const struct regions *r, const struct region_change 
     /* If this is the group's only prefix, just add the new regions to the group. */
     if (!c->force && !c->webhook.len && is_alone_in_group(t, rule)) {
         was->regions = regions;
-        return region_table_adds_empty_holder(r, t) ? ERR_REGION_JOINING : ERR_OK;
+        return region_table_adds_replica_without_data(r, t) ? ERR_REGION_JOINING : ERR_OK;
     }
     if (was->regions && !(was->regions & regions))
         return ERR_REGION_LAST_COPY;

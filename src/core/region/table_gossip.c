@@ -316,7 +316,7 @@ enum err regions_gossip_validate(const struct regions *r, struct span word, stru
 
 static void drop_next(struct regions *r)
 {
-    region_owned_table_clear(&r->next);
+    region_table_copy_free(&r->next);
     r->lasts.n = r->reports.n = 0;
     r->confirmed = 0;
     if (!r->now.table.epoch)
@@ -349,7 +349,7 @@ static enum err refusal_reason(const struct regions *r, const struct gossip *w,
             around->has_keys(around->context, rule->prefix))
             return ERR_REGION_KEYS;
     }
-    if (region_table_adds_empty_holder(r, &w->next))
+    if (region_table_adds_replica_without_data(r, &w->next))
         return ERR_REGION_JOINING;
     if (!r->now.table.epoch && w->auth && !r->auth)
         return ERR_REGION_AUTH;
@@ -382,7 +382,7 @@ static void confirm_proposal(struct regions *r, const struct gossip *w,
         r->refused_why = why;
         return;
     }
-    region_owned_table_assign(&r->next, r->alloc, &w->next);
+    region_table_copy_replace(&r->next, r->alloc, &w->next);
     r->refused = 0;
     r->proposer = w->proposer;
     r->serial = w->serial;
@@ -400,7 +400,7 @@ static bool proposes_new_origin(const struct regions *r)
 
 bool region_new_writer_id_is_confirmed(const struct regions *r)
 {
-    return proposes_new_origin(r) && !regions_get_mask_of_missing_table_acks(r);
+    return proposes_new_origin(r) && !regions_pending_table_ack_mask(r);
 }
 
 /* Completes the proposed table with what the confirming regions reported: the final records of
@@ -433,19 +433,19 @@ static struct region_retired_writer *fill_in_proposal(const struct regions *r, s
 static void activate_if_confirmed(struct regions *r, struct arena *arena, int64_t now_ms)
 {
     struct region_table t;
-    if (regions_get_mask_of_missing_table_acks(r) || proposes_new_origin(r))
+    if (regions_pending_table_ack_mask(r) || proposes_new_origin(r))
         return;
     fill_in_proposal(r, arena, &t);
     region_table_activate(r, &t, now_ms);
 }
 
-void region_activate_new_writer_id(struct regions *r, const struct writer_final_position *endings,
+void region_activate_new_writer_id(struct regions *r, const struct writer_final_position *positions,
                                    struct arena *arena)
 {
     struct region_table t;
     struct region_retired_writer *ended = fill_in_proposal(r, arena, &t);
     for (struct region_retired_writer *e = ended; e < ended + t.n_ended; e++) {
-        const struct writer_final_position *end = &endings[e->group];
+        const struct writer_final_position *end = &positions[e->group];
         if (e->origin != r->origin)
             continue;
         e->last = end->last.number;
@@ -535,7 +535,7 @@ enum err regions_gossip_apply(struct regions *r, struct span word, struct arena 
 void region_table_propose(struct regions *r, const struct region_table *t, struct arena *arena,
                           const struct regions_callbacks *around)
 {
-    region_owned_table_assign(&r->next, r->alloc, t);
+    region_table_copy_replace(&r->next, r->alloc, t);
     r->version++;
     r->proposer = r->origin;
     r->serial = r->version;

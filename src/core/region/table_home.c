@@ -42,7 +42,7 @@ static uint64_t generation_at(const struct regions *r, const struct prefix_home 
 {
     uint64_t turn = 0;
     for (size_t i = 0; i < r->turns.n; i++) {
-        const struct turn *t = &r->turns.items[i];
+        const struct home_generation *t = &r->turns.items[i];
         if (&r->homes.items[t->home] == h && t->origin == origin && t->number <= number &&
             t->turn > turn)
             turn = t->turn;
@@ -166,16 +166,17 @@ struct region_key_placement region_get_key_placement(const struct regions *r, st
     return out;
 }
 
-bool region_proposed_table_replicates_key(const struct regions *r, struct span key, bool *ours)
+bool region_proposed_table_replicates_key(const struct regions *r, struct span key,
+                                          bool *shared_by_this_region)
 {
     const struct region_prefix_rule *rule = rule_in(regions_proposed_table(r), key);
     struct span own;
-    *ours = rule && !rule->type && span_equal(rule->founder, name_of(&r->self));
+    *shared_by_this_region = rule && !rule->type && span_equal(rule->founder, name_of(&r->self));
     return rule && key_policy(rule, key, &own) != REGION_LOCAL;
 }
 
-uint64_t regions_home_move_count_at_record(const struct regions *r, struct span key,
-                                           uint64_t origin, uint64_t number)
+uint64_t regions_home_generation_at_record(const struct regions *r, struct span key,
+                                           uint64_t writer_id, uint64_t record_number)
 {
     const struct region_prefix_rule *rule =
         r && r->turns.n ? region_find_prefix_rule_for_key(r, key) : NULL;
@@ -183,7 +184,7 @@ uint64_t regions_home_move_count_at_record(const struct regions *r, struct span 
     struct span own = SPAN_NONE;
     if (!h || key_policy(rule, key, &own) != REGION_HOME || own.len)
         return 0;
-    return generation_at(r, h, origin, number);
+    return generation_at(r, h, writer_id, record_number);
 }
 
 /* ---- applying changes of home regions ---- */
@@ -217,12 +218,12 @@ struct prefix_home *region_find_or_add_home_of_prefix(struct regions *r, struct 
     return &r->homes.items[r->homes.n - 1];
 }
 
-void region_record_home_move(struct regions *r, struct span prefix, struct turn t)
+void region_record_home_move(struct regions *r, struct span prefix, struct home_generation t)
 {
     const struct prefix_home *h = region_find_or_add_home_of_prefix(r, prefix);
     t.home = (size_t)(h - r->homes.items);
     for (size_t i = 0; i < r->turns.n; i++) {
-        const struct turn *was = &r->turns.items[i];
+        const struct home_generation *was = &r->turns.items[i];
         if (was->home == t.home && was->turn == t.turn && was->origin == t.origin)
             return;
     }
@@ -248,19 +249,19 @@ bool region_home_entry_is_in_group(const struct regions *r, const struct prefix_
     return !group || (rule && rule->group == group);
 }
 
-void region_undo_home_moves_after_record(struct regions *r, uint32_t group, uint64_t origin,
-                                         uint64_t number)
+void region_undo_home_moves_after_record(struct regions *r, uint32_t group, uint64_t writer_id,
+                                         uint64_t record_number)
 {
     size_t kept = 0;
     for (size_t i = 0; i < r->homes.n; i++) {
         struct prefix_home *h = &r->homes.items[i];
-        if (h->mark.origin == origin && h->mark.number > number &&
+        if (h->mark.origin == writer_id && h->mark.number > record_number &&
             region_home_entry_is_in_group(r, h, group))
             *h = (struct prefix_home){ .prefix = h->prefix, .prefix_len = h->prefix_len };
     }
     for (size_t i = 0; i < r->turns.n; i++) {
-        struct turn t = r->turns.items[i];
-        if (t.origin != origin || t.number <= number ||
+        struct home_generation t = r->turns.items[i];
+        if (t.origin != writer_id || t.number <= record_number ||
             !region_home_entry_is_in_group(r, &r->homes.items[t.home], group))
             r->turns.items[kept++] = t;
     }
@@ -305,22 +306,22 @@ static enum err apply_home_op(struct regions *r, struct span body, struct region
                     handed ? region_name_for_writer_id(&r->now.table, mark.origin) : SPAN_NONE);
     region_name_set(&entry.region, region);
     if (!handed)
-        region_record_home_move(r, prefix,
-                                (struct turn){ 0, entry.turn, mark.origin, mark.number });
+        region_record_home_move(
+            r, prefix, (struct home_generation){ 0, entry.turn, mark.origin, mark.number });
     region_update_home_if_newer(r, prefix, &entry);
     return ERR_OK;
 }
 
 enum err regions_apply_home_handover(struct regions *r, struct span body,
-                                     struct region_record_stamp mark)
+                                     struct region_record_stamp stamp)
 {
-    return apply_home_op(r, body, mark, true);
+    return apply_home_op(r, body, stamp, true);
 }
 
 enum err regions_apply_home_takeover(struct regions *r, struct span body,
-                                     struct region_record_stamp mark)
+                                     struct region_record_stamp stamp)
 {
-    return apply_home_op(r, body, mark, false);
+    return apply_home_op(r, body, stamp, false);
 }
 
 /* ---- validating and encoding moves of home regions ---- */
@@ -394,7 +395,7 @@ enum err regions_prepare_home_move(const struct regions *r, const struct region_
     return ERR_OK;
 }
 
-bool regions_find_due_home_move(const struct regions *r, struct region_home_move *out)
+bool regions_next_home_move_step(const struct regions *r, struct region_home_move *out)
 {
     const struct region_table *t = regions_current_table(r);
     for (size_t i = 0; t && i < t->n_rules; i++) {

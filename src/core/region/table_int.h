@@ -10,9 +10,9 @@ struct region_owned_table {
     struct region_table table; /* epoch is 0 if there is no table */
 };
 /* Copies t into c and frees c's previous table. t may be that previous table. */
-void region_owned_table_assign(struct region_owned_table *c, struct alloc *alloc,
+void region_table_copy_replace(struct region_owned_table *c, struct alloc *alloc,
                                const struct region_table *t);
-void region_owned_table_clear(struct region_owned_table *c);
+void region_table_copy_free(struct region_owned_table *c);
 
 struct region_name {
     uint8_t len, bytes[REGION_NAME_MAX];
@@ -42,7 +42,7 @@ static inline struct span home_prefix(const struct prefix_home *h)
 
 /* Records that the writer `origin` became the prefix's home with its record `number`. `turn` is the
  * home generation, a counter that increases with each move of the home region. */
-struct turn {
+struct home_generation {
     size_t home; /* index into regions.homes */
     uint64_t turn, origin, number;
 };
@@ -106,7 +106,7 @@ struct regions {
 
     VEC(uint32_t) joining; /* groups that this region has not caught up with yet */
     VEC(struct prefix_home) homes;
-    VEC(struct turn) turns;
+    VEC(struct home_generation) turns;
 };
 
 /* Looks up an error by its text code, because error numbers can differ between releases. */
@@ -140,9 +140,9 @@ bool writer_ids_are_of_same_region(uint64_t a, uint64_t b);
 void region_table_freeze_writes(struct regions *r, enum writer_retirement_reason why,
                                 int64_t now_ms);
 bool region_new_writer_id_is_confirmed(const struct regions *r);
-/* Activates the confirmed table that gives this region a new origin (writer id). `endings` is
+/* Activates the confirmed table that gives this region a new origin (writer id). `positions` is
  * indexed by group id. */
-void region_activate_new_writer_id(struct regions *r, const struct writer_final_position *endings,
+void region_activate_new_writer_id(struct regions *r, const struct writer_final_position *positions,
                                    struct arena *arena);
 /* Returns the removed region whose rejoin this region has confirmed, or an empty name. */
 struct span region_name_of_rejoining_region(const struct regions *r);
@@ -152,11 +152,12 @@ void region_table_mark_group_needs_catch_up(struct regions *r, uint32_t group);
 /* True if the table `next` would add a region without data to both the old and the new group of a
  * prefix whose keys are still being copied between them. A region in both groups is assumed to have
  * the keys: it answers reads during the copy, and may have to finish the copy. */
-bool region_table_adds_empty_holder(const struct regions *r, const struct region_table *next);
+bool region_table_adds_replica_without_data(const struct regions *r,
+                                            const struct region_table *next);
 /* True if the change `c` only adds regions to a prefix, and that prefix's replication group is one
  * that some prefix used before its rule was replaced (`previous_group`). */
-bool region_change_extends_previous_group(const struct region_table *t,
-                                          const struct region_change *c);
+bool region_change_only_grows_previous_group(const struct region_table *t,
+                                             const struct region_change *c);
 
 /* ---- home regions of prefixes ---- */
 
@@ -166,10 +167,10 @@ bool region_is_initial_sync_done(const struct regions *r, const struct region_pr
 /* True if this region shared the rule's prefix, and has yet to replicate the keys that it already
  * had there. */
 bool region_must_send_initial_sync(const struct regions *r, const struct region_prefix_rule *rule);
-void region_record_home_move(struct regions *r, struct span prefix, struct turn t);
-/* Undoes the home region changes that the writer `origin` made after the given record number. */
-void region_undo_home_moves_after_record(struct regions *r, uint32_t group, uint64_t origin,
-                                         uint64_t number);
+void region_record_home_move(struct regions *r, struct span prefix, struct home_generation t);
+/* Undoes the home region changes that the writer `writer_id` made after the given record number. */
+void region_undo_home_moves_after_record(struct regions *r, uint32_t group, uint64_t writer_id,
+                                         uint64_t record_number);
 /* Clears the recorded home region of each prefix whose rule the new table t replaces or drops. */
 void region_clear_homes_of_changed_prefixes(struct regions *r, const struct region_table *t);
 /* True if an operation that moves a home region was written under an earlier sharing rule of its
@@ -184,7 +185,7 @@ void region_update_home_if_newer(struct regions *r, struct span prefix,
                                  const struct prefix_home *entry);
 bool region_home_entry_is_in_group(const struct regions *r, const struct prefix_home *h,
                                    uint32_t group);
-/* True if the proposed region table would replicate the key. Sets *founded_here if this region is
- * the one that shares the key's prefix. */
+/* True if the proposed region table would replicate the key. Sets *shared_by_this_region if this
+ * region is the one that shares the key's prefix. */
 bool region_proposed_table_replicates_key(const struct regions *r, struct span key,
-                                          bool *founded_here);
+                                          bool *shared_by_this_region);

@@ -37,7 +37,7 @@ void region_encode_home_entries(const struct regions *r, uint32_t group, struct 
     }
     buf_u8(out, 0);
     for (size_t i = 0; i < r->turns.n; i++) {
-        const struct turn *t = &r->turns.items[i];
+        const struct home_generation *t = &r->turns.items[i];
         if (!region_home_entry_is_in_group(r, &r->homes.items[t->home], group))
             continue;
         buf_u8(out, 1);
@@ -139,7 +139,7 @@ static enum err load_table(struct regions *r, struct span *s, struct region_owne
     arena_open(&arena, r->alloc);
     enum err err = region_table_decode(bytes, &arena, &t);
     if (err == ERR_OK)
-        region_owned_table_assign(out, r->alloc, &t);
+        region_table_copy_replace(out, r->alloc, &t);
     arena_close(&arena);
     return err;
 }
@@ -194,7 +194,7 @@ void region_decode_and_merge_prefix_homes(struct regions *r, struct decoder *in)
     }
     while (decoder_read_byte(in, 1)) {
         struct span prefix = decoder_read_bytes(in, REGION_PREFIX_MAX);
-        struct turn t = { .turn = decoder_read_varint(in) };
+        struct home_generation t = { .turn = decoder_read_varint(in) };
         t.origin = decoder_read_u64(in);
         t.number = decoder_read_varint(in);
         in->bad = in->bad || !prefix.len;

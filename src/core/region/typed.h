@@ -54,9 +54,10 @@ struct crdt {
 
 /* ---- typed_part.c ---- */
 
-bool crdt_part_from_entry(const struct entry *e, struct span *key, struct crdt_part *out);
+bool crdt_part_from_entry(const struct region_entry *e, struct span *key, struct crdt_part *out);
 /* Encodes a part as an entry. The entry's name and value point into s->scratch. */
-struct entry crdt_part_to_entry(struct region_state *s, struct span key, const struct crdt_part *p);
+struct region_entry crdt_part_to_entry(struct region_state *s, struct span key,
+                                       const struct crdt_part *p);
 struct crdt *crdt_load_parts(const struct region_state *s, struct span key, struct arena *arena);
 /* Finds or adds the CRDT part with this name, and marks it as changed. The pointer is valid until
  * another part is added. */
@@ -75,16 +76,16 @@ struct span crdt_format_sibling_id(const struct crdt *t, const struct crdt_part 
 bool crdt_compute_merged_value(struct region_state *s, const struct crdt *t, struct kv_put *out);
 /*
  * Defers recomputing a CRDT key's value until all its changed parts are stored. Call before storing
- * a part of the key `next`, or with an empty span at the end of a command. If the previous call
+ * a part of the key `next_key`, or with an empty span at the end of a command. If the previous call
  * named a different key, that key's merged value is now written to the store.
  */
-void crdt_store_merged_value_of_previous_key(struct region_state *s, struct span next);
-/* Rewrites `lost`, an internal part of a CRDT value that lost a conflict, as a client operation
+void crdt_flush_pending_merge(struct region_state *s, struct span next_key);
+/* Rewrites `loser`, an internal part of a CRDT value that lost a conflict, as a client operation
  * such as {"add": 5}. Users can then read and redo it from the conflict list. Returns false if
  * there is nothing to report. Set `may_exist` if other regions may still have the part although
- * `won` is empty. */
-bool crdt_rewrite_losing_part_as_client_op(struct region_state *s, struct entry *lost,
-                                           const struct entry *won, bool may_exist);
+ * `winner` is empty. */
+bool crdt_convert_conflict_to_client_op(struct region_state *s, struct region_entry *loser,
+                                        const struct region_entry *winner, bool may_exist);
 
 /* ---- typed_write.c ---- */
 

@@ -8,7 +8,7 @@ struct span crdt_key_from_part_name(struct span name)
 }
 
 /* Numbers in names are big-endian, so that parts sort in the order in which they were written. */
-bool crdt_part_from_entry(const struct entry *e, struct span *key, struct crdt_part *out)
+bool crdt_part_from_entry(const struct region_entry *e, struct span *key, struct crdt_part *out)
 {
     enum { IDS = 1 + 2 * sizeof(uint64_t) };
     struct decoder name = { .rest = e->key }, value = { .rest = e->value };
@@ -27,7 +27,8 @@ bool crdt_part_from_entry(const struct entry *e, struct span *key, struct crdt_p
     return !name.bad && (out->gone || !value.bad);
 }
 
-struct entry crdt_part_to_entry(struct region_state *s, struct span key, const struct crdt_part *p)
+struct region_entry crdt_part_to_entry(struct region_state *s, struct span key,
+                                       const struct crdt_part *p)
 {
     struct buf *b = &s->scratch;
     buf_reset(b);
@@ -44,10 +45,10 @@ struct entry crdt_part_to_entry(struct region_state *s, struct span key, const s
         buf_sized(b, p->region);
         buf_span(b, p->value);
     }
-    return (struct entry){ .space = REGION_PART,
-                           .there = p->gone ? THERE_DELETED : THERE_VALUE,
-                           .key = span_of(b->data, len),
-                           .value = span_from(buf_all(b), len) };
+    return (struct region_entry){ .space = REGION_PART,
+                                  .there = p->gone ? THERE_DELETED : THERE_VALUE,
+                                  .key = span_of(b->data, len),
+                                  .value = span_from(buf_all(b), len) };
 }
 
 static struct crdt_part *insert(struct crdt *t, size_t at)
@@ -99,9 +100,9 @@ static size_t collect(struct tree_node *node, struct span key, bool before, bool
         int order = before && after ? 0 : span_compare(key, crdt_key_from_part_name(name));
         struct crdt_part part;
         if (order == 0) {
-            struct entry e = { .key = name,
-                               .value =
-                                   span_of(x->bytes + x->key_len + x->author_len, x->value_len) };
+            struct region_entry e = {
+                .key = name, .value = span_of(x->bytes + x->key_len + x->author_len, x->value_len)
+            };
             n += collect(node->child[0], key, before, true, t) + 1;
             before = true;
             if (t && crdt_part_from_entry(&e, &its_key, &part)) {

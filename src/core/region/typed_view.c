@@ -146,10 +146,10 @@ bool crdt_compute_merged_value(struct region_state *s, const struct crdt *t, str
 
 /* ---- keeping the merged values in the store up to date ---- */
 
-static struct entry value_entry(struct region_state *s, const struct crdt *t,
-                                const struct crdt_part *p)
+static struct region_entry value_entry(struct region_state *s, const struct crdt *t,
+                                       const struct crdt_part *p)
 {
-    struct entry e = region_entry_find(s, REGION_PART, crdt_part_to_entry(s, t->key, p).key);
+    struct region_entry e = region_entry_find(s, REGION_PART, crdt_part_to_entry(s, t->key, p).key);
     e.space = REGION_KEY;
     e.key = t->key;
     e.value = p->value;
@@ -161,20 +161,21 @@ static struct entry value_entry(struct region_state *s, const struct crdt *t,
 static void record_losing_writers(struct region_state *s, const struct crdt *t)
 {
     for (size_t i = 1; i < t->n; i++) {
-        struct entry won = value_entry(s, t, t->parts), lost = value_entry(s, t, &t->parts[i]);
+        struct region_entry won = value_entry(s, t, t->parts),
+                            lost = value_entry(s, t, &t->parts[i]);
         conflict_add(s, region_find_prefix_rule_for_key(s->table, t->key)->group, &lost, &won,
                      "concurrent");
     }
 }
 
-void crdt_store_merged_value_of_previous_key(struct region_state *s, struct span next)
+void crdt_flush_pending_merge(struct region_state *s, struct span next_key)
 {
     struct kv_put put = { .key = s->stale };
     struct kv_delete_result gone;
     struct kv_put_result result;
     enum err err = ERR_OK;
-    s->stale = next;
-    if (!put.key.len || span_equal(put.key, next))
+    s->stale = next_key;
+    if (!put.key.len || span_equal(put.key, next_key))
         return;
     const struct crdt *t = crdt_load_parts(s, put.key, &s->out);
     const struct kv_version *was = kv_get(s->kv, put.key, 0);
@@ -218,7 +219,7 @@ static void write_lost_operation(const struct crdt_part *p, struct span writer, 
  * place, as when a set element is added again. The conflict list must not show such a deletion as a
  * removal, because restoring it would undo the newer write. */
 static bool was_replaced(struct region_state *s, struct span key, const struct crdt_part *gone,
-                         const struct entry *lost)
+                         const struct region_entry *lost)
 {
     const struct crdt *t = crdt_load_parts(s, key, &s->out);
     for (size_t i = 0; i < t->n; i++)
@@ -231,8 +232,8 @@ static bool was_replaced(struct region_state *s, struct span key, const struct c
 /* Compares two versions of one writer's total in a counter: `lost` was discarded, and `won`
  * survives. Returns true if `lost` is `won` plus later additions. The amount lost is then exactly
  * their difference. */
-static bool continues_winner(const struct region_state *s, const struct entry *lost,
-                             const struct entry *won)
+static bool continues_winner(const struct region_state *s, const struct region_entry *lost,
+                             const struct region_entry *won)
 {
     uint32_t group = region_entry_group_id(s, lost);
     /* Return false if this region has left the replication group. It then cannot know how much of
@@ -242,31 +243,31 @@ static bool continues_winner(const struct region_state *s, const struct entry *l
         return false;
     if (!s->recovery_rules || lost->fate != FATE_REVIEW || !won->there)
         return lost->fate != FATE_VALID;
-    for (const struct row *row = s->rows.items; row < s->rows.items + s->rows.n; row++)
+    for (const struct writer_state *row = s->rows.items; row < s->rows.items + s->rows.n; row++)
         if (row->fate && row->group == group && row->origin == won->origin &&
             won->number > row->cut)
             return false;
     return won->origin == lost->origin;
 }
 
-bool crdt_rewrite_losing_part_as_client_op(struct region_state *s, struct entry *lost,
-                                           const struct entry *won, bool may_exist)
+bool crdt_convert_conflict_to_client_op(struct region_state *s, struct region_entry *loser,
+                                        const struct region_entry *winner, bool may_exist)
 {
     struct crdt_part p, kept;
     struct span key;
     struct jsonw w;
-    if (!crdt_part_from_entry(won, &key, &kept) || !crdt_part_from_entry(lost, &key, &p) ||
+    if (!crdt_part_from_entry(winner, &key, &kept) || !crdt_part_from_entry(loser, &key, &p) ||
         (p.tag == TAG_TRANSFER && !s->recovery_rules) || (p.tag == TAG_EXISTS && !p.gone))
         return false;
-    if (p.gone && ((kept.gone && !may_exist) || was_replaced(s, key, &p, lost)))
+    if (p.gone && ((kept.gone && !may_exist) || was_replaced(s, key, &p, loser)))
         return false;
     uint8_t type = region_table_key_crdt_type(s->table, key);
-    bool exact = continues_winner(s, lost, won);
+    bool exact = continues_winner(s, loser, winner);
     bool deletes = p.tag == TAG_RESET || (p.gone && p.tag != TAG_MEMBER);
-    lost->space = REGION_KEY;
-    lost->key = key;
-    lost->there = deletes ? THERE_DELETED : THERE_VALUE;
-    lost->value = p.value;
+    loser->space = REGION_KEY;
+    loser->key = key;
+    loser->there = deletes ? THERE_DELETED : THERE_VALUE;
+    loser->value = p.value;
     if (deletes || type == REGION_TYPE_FIRST)
         return true;
     buf_reset(&s->scratch);
@@ -276,6 +277,6 @@ bool crdt_rewrite_losing_part_as_client_op(struct region_state *s, struct entry 
     else
         write_lost_operation(&p, region_name_for_writer_id(state_table(s), p.origin), kept.amount,
                              exact, &w);
-    lost->value = arena_copy(&s->out, buf_all(&s->scratch));
+    loser->value = arena_copy(&s->out, buf_all(&s->scratch));
     return true;
 }

@@ -77,7 +77,7 @@ static bool may_reclaim(const struct region_state *s, uint32_t group, struct spa
     bool gone = s->failover_rules ? !region_is_in_replication_group(t, from, group)
                                   : region_find_index_by_name(t, from) < 0;
     return gone && !regions_proposed_table(s->table) &&
-           regions_local_region_is_first_in_group(s->table, group);
+           regions_local_is_group_coordinator(s->table, group);
 }
 
 static enum err plan_bounded(struct operation *o)

@@ -17,18 +17,18 @@ static size_t find(const struct region_vector *v, uint64_t origin)
     return low;
 }
 
-uint64_t region_vector_get(const struct region_vector *v, uint64_t origin)
+uint64_t region_vector_get(const struct region_vector *v, uint64_t writer_id)
 {
-    size_t i = find(v, origin);
-    return i < v->n && v->items[i].origin == origin ? v->items[i].number : 0;
+    size_t i = find(v, writer_id);
+    return i < v->n && v->items[i].origin == writer_id ? v->items[i].number : 0;
 }
 
-void region_vector_set(struct region_vector *v, struct alloc *alloc, uint64_t origin,
+void region_vector_set(struct region_vector *v, struct alloc *alloc, uint64_t writer_id,
                        uint64_t number)
 {
     CHECK(v->cap || !v->n);
-    size_t i = find(v, origin);
-    bool there = i < v->n && v->items[i].origin == origin;
+    size_t i = find(v, writer_id);
+    bool there = i < v->n && v->items[i].origin == writer_id;
     if (!there && number) {
         VEC_RESERVE(v, alloc, v->n + 1);
         memmove(v->items + i + 1, v->items + i, (v->n++ - i) * sizeof(*v->items));
@@ -36,7 +36,7 @@ void region_vector_set(struct region_vector *v, struct alloc *alloc, uint64_t or
         memmove(v->items + i, v->items + i + 1, (--v->n - i) * sizeof(*v->items));
     }
     if (number)
-        v->items[i] = (struct region_record_id){ origin, number };
+        v->items[i] = (struct region_record_id){ writer_id, number };
 }
 
 void region_vector_close(struct region_vector *v, struct alloc *alloc)

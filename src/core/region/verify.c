@@ -12,7 +12,7 @@ enum { VERIFY_ATTEMPTS = 3 };
 
 /* True if every region is known to have had the record `dot`, because it is in our stable vector or
  * in one that a peer has reported. */
-static bool is_stable(const struct region_sync *y, const struct history_check *v,
+static bool is_stable(const struct region_sync *y, const struct fork_check *v,
                       struct region_record_id dot)
 {
     bool stable = dot.number <= region_vector_get(&v->theirs.stable, dot.origin) ||
@@ -25,7 +25,7 @@ static bool is_stable(const struct region_sync *y, const struct history_check *v
     return stable;
 }
 
-static void ask_for_hash(struct region_sync *y, struct history_check *v, struct peer *p,
+static void ask_for_hash(struct region_sync *y, struct fork_check *v, struct peer *p,
                          struct region_record_id dot)
 {
     v->attempts++;
@@ -38,9 +38,9 @@ static void ask_for_hash(struct region_sync *y, struct history_check *v, struct 
     sync_send_request_to_peer(y);
 }
 
-void history_check_switch_to_source_peer(struct region_sync *y, const struct history_check *v)
+void fork_check_switch_to_source_peer(struct region_sync *sync, const struct fork_check *v)
 {
-    struct exchange *x = &y->exchange;
+    struct exchange *x = &sync->exchange;
     if (!v->source || !x->peer || x->peer == v->source)
         return;
     x->peer = v->source;
@@ -49,14 +49,14 @@ void history_check_switch_to_source_peer(struct region_sync *y, const struct his
 
 /* Verifies our chain hash of one stream. Returns false while waiting for a reply. `answer` is the
  * hash in the last reply, or 0. */
-static bool verify_stream(struct region_sync *y, struct history_check *v, const struct head *h,
+static bool verify_stream(struct region_sync *y, struct fork_check *v, const struct head *h,
                           uint64_t answer)
 {
     const struct region_state *s = *y->state;
     struct region_record_id last = {
         h->origin, region_vector_get(region_applied_version_vector(s, v->group), h->origin)
     };
-    uint64_t chain = region_get_hash_of_applied_records(s, v->group, h->origin);
+    uint64_t chain = region_get_applied_chain_hash(s, v->group, h->origin);
     /* There is nothing to verify if the source region has no more records than we do, if the reply
      * matches our chain hash, or if all regions have confirmed our last record. The same holds if
      * our chain hash is 0, which means that we already found a fork and discarded the records. */
@@ -80,14 +80,14 @@ static bool verify_stream(struct region_sync *y, struct history_check *v, const 
     return true;
 }
 
-bool history_check_run_step(struct region_sync *y, struct history_check *v)
+bool fork_check_run_step(struct region_sync *sync, struct fork_check *v)
 {
-    struct exchange *x = &y->exchange;
+    struct exchange *x = &sync->exchange;
     uint64_t answer = x->answered == MESSAGE_CHAIN ? decoder_read_u64(&x->in) : 0;
     x->asked = x->answered = 0;
-    history_check_switch_to_source_peer(y, v);
+    fork_check_switch_to_source_peer(sync, v);
     for (; v->next < v->theirs.n; v->next++) {
-        if (!verify_stream(y, v, &v->theirs.items[v->next], answer))
+        if (!verify_stream(sync, v, &v->theirs.items[v->next], answer))
             return false;
         v->attempts = 0;
         answer = 0;
@@ -95,9 +95,9 @@ bool history_check_run_step(struct region_sync *y, struct history_check *v)
     return true;
 }
 
-bool history_check_peer_may_have_missed_entry(const struct region_sync *y,
-                                              const struct history_check *v, const struct entry *e)
+bool fork_check_peer_may_lack_entry(const struct region_sync *sync, const struct fork_check *v,
+                                    const struct region_entry *e)
 {
     return entry_is_valid(e) && entry_is_in_vector(e, &v->unverified) &&
-           !is_stable(y, v, (struct region_record_id){ e->origin, e->number });
+           !is_stable(sync, v, (struct region_record_id){ e->origin, e->number });
 }

@@ -14,27 +14,27 @@ uint64_t region_next_hlc(const struct region_state *s)
 }
 
 void region_set_entry_timestamp_and_record_id(const struct region_state *s, uint32_t group,
-                                              uint64_t hlc, struct entry *e)
+                                              uint64_t hlc, struct region_entry *e)
 {
     e->hlc = hlc;
     e->origin = s->table->origin;
     e->number = region_vector_get(&s->groups[group].applied, e->origin) + 1;
 }
 
-void region_advance_applied_position(struct region_state *s, uint32_t group, uint64_t origin,
+void region_advance_applied_position(struct region_state *s, uint32_t group, uint64_t writer_id,
                                      const struct region_record *r, struct span bytes)
 {
-    uint32_t index = region_find_or_add_writer_state(s, group, origin);
-    struct row *row = &s->rows.items[index];
-    struct region_applied_record written = { group, origin, r->number, row->chain,
+    uint32_t index = region_find_or_add_writer_state(s, group, writer_id);
+    struct writer_state *row = &s->rows.items[index];
+    struct region_applied_record written = { group, writer_id, r->number, row->chain,
                                              arena_copy(&s->out, bytes) };
     VEC_PUSH(&s->written, s->alloc, written);
-    row->chain = region_extend_hash_chain(row->chain, bytes);
-    if (s->rewind_rules && origin == s->table->origin)
-        region_save_local_record_hash(s, row, r->number);
+    row->chain = region_extend_chain_hash(row->chain, bytes);
+    if (s->rewind_rules && writer_id == s->table->origin)
+        region_save_chain_hash(s, row, r->number);
     for (size_t i = 0; i < r->deps.n; i++)
         region_vector_set(&row->seen, s->alloc, r->deps.items[i].origin, r->deps.items[i].number);
-    region_vector_set(&s->groups[group].applied, s->alloc, origin, r->number);
+    region_vector_set(&s->groups[group].applied, s->alloc, writer_id, r->number);
     if (r->hlc > s->last_hlc)
         s->last_hlc = r->hlc;
 }
@@ -44,9 +44,9 @@ void region_advance_applied_position(struct region_state *s, uint32_t group, uin
 static void find_deps(struct region_state *s, uint32_t group, struct region_vector *deps)
 {
     const struct group *g = &s->groups[group];
-    const struct region_vector *seen = region_vector_seen_by_writer(s, group, s->table->origin);
+    const struct region_vector *seen = region_writer_version_vector(s, group, s->table->origin);
     for (size_t i = 0; i < g->rows.n; i++) {
-        const struct row *row = &s->rows.items[g->rows.items[i]];
+        const struct writer_state *row = &s->rows.items[g->rows.items[i]];
         uint64_t number = region_vector_get(&g->applied, row->origin);
         if (row->ahead.number > number)
             number = row->ahead.number;
@@ -60,7 +60,7 @@ struct region_record_stamp region_write_replication_record(struct region_state *
                                                            const struct region_op *ops, size_t n,
                                                            const struct region_write_info *about)
 {
-    struct entry dot;
+    struct region_entry dot;
     region_set_entry_timestamp_and_record_id(s, group, hlc, &dot);
     struct region_record r = { .number = dot.number,
                                .epoch = state_table(s)->epoch,
@@ -71,7 +71,7 @@ struct region_record_stamp region_write_replication_record(struct region_state *
                                .ops = ops,
                                .n_ops = n };
     find_deps(s, group, &r.deps);
-    r.ahead = region_data_is_ahead_of_version_vector(s, group);
+    r.ahead = region_has_partial_anti_entropy_data(s, group);
     r.applied = s->groups[group].applied;
     buf_reset(&s->scratch);
     region_record_encode(&r, &s->scratch);
@@ -81,7 +81,7 @@ struct region_record_stamp region_write_replication_record(struct region_state *
     return (struct region_record_stamp){ hlc, dot.origin, dot.number };
 }
 
-struct region_op region_op_from_entry(const struct entry *e)
+struct region_op region_op_from_entry(const struct region_entry *e)
 {
     if (e->space == REGION_PART)
         return (struct region_op){ .kind = REGION_OP_PART, .auth = { e->key, e->value } };
@@ -106,10 +106,10 @@ static const struct kv_stamp *stamp_key(void *context, struct span key, int64_t 
 
 void region_write_begin(struct region_state *s, uint32_t group)
 {
-    struct entry dot;
+    struct region_entry dot;
     region_set_entry_timestamp_and_record_id(s, group, region_next_hlc(s), &dot);
     s->writing = group;
-    s->stamp = region_entry_make_write_stamp(s, group, &dot);
+    s->stamp = region_entry_make_kv_stamp(s, group, &dot);
     kv_stamp_with(s->kv, stamp_key, s);
 }
 
@@ -123,7 +123,7 @@ static void store_changed_parts(struct region_state *s, const struct crdt *t,
     for (size_t i = 0; i < t->n; i++) {
         if (!t->parts[i].changed)
             continue;
-        struct entry e = crdt_part_to_entry(s, t->key, &t->parts[i]);
+        struct region_entry e = crdt_part_to_entry(s, t->key, &t->parts[i]);
         e.time_ms = about->time_ms;
         e.author = about->author;
         if (!non_kv_item_update(s, t->parts[i].stored, &e, s->stamp))
@@ -144,11 +144,12 @@ void region_write_end(struct region_state *s, const struct kv_change *changes, s
             store_changed_parts(s, crdt_get_changed_parts(s, v, arena), about, &ops);
         if (!last || !region_table_key_group_id(s->table, kv_key(v)))
             continue;
-        struct entry e = region_entry_from_kv_version(s, v);
+        struct region_entry e = region_entry_from_kv_version(s, v);
         VEC_PUSH(&ops.list, s->alloc, region_op_from_entry(&e));
         if (s->writing == AUTH_GROUP) {
-            struct entry before = changes[i].prev ? region_entry_from_kv_version(s, changes[i].prev)
-                                                  : (struct entry){ 0 };
+            struct region_entry before = changes[i].prev
+                                             ? region_entry_from_kv_version(s, changes[i].prev)
+                                             : (struct region_entry){ 0 };
             revocation_on_local_write(s, &before, &e);
         }
         if (v->tombstone)
@@ -167,7 +168,7 @@ void region_write_end(struct region_state *s, const struct kv_change *changes, s
 static void replicate_auth(struct region_state *s, enum region_space space, struct span name,
                            const struct region_write_info *about)
 {
-    struct entry e = region_entry_find(s, (uint8_t)space, name), before = e;
+    struct region_entry e = region_entry_find(s, (uint8_t)space, name), before = e;
     struct buf all;
     buf_open(&all, s->alloc);
     (space == REGION_USER ? auth_user_export : auth_role_export)(s->auth, name, &all);
@@ -178,7 +179,7 @@ static void replicate_auth(struct region_state *s, enum region_space space, stru
         e.author = about->author;
         region_set_entry_timestamp_and_record_id(s, AUTH_GROUP, region_next_hlc(s), &e);
         struct region_op op = region_op_from_entry(&e);
-        non_kv_item_add(s, AUTH_GROUP, &e, region_entry_make_write_stamp(s, AUTH_GROUP, &e));
+        non_kv_item_add(s, AUTH_GROUP, &e, region_entry_make_kv_stamp(s, AUTH_GROUP, &e));
         revocation_on_local_write(s, &before, &e);
         region_write_auth_replication_record(s, e.hlc, &op, 1, about);
     }
@@ -192,7 +193,7 @@ static void drop_former_members(struct region_state *s, struct span role,
                                 const struct region_write_info *about)
 {
     for (const struct non_kv_item *x = s->groups[AUTH_LIST].first; x; x = x->next) {
-        struct entry user = region_entry_from_non_kv_item(s, x);
+        struct region_entry user = region_entry_from_non_kv_item(s, x);
         if (!x->until && x->space == REGION_USER &&
             memmem(user.value.data, user.value.len, role.data, role.len))
             replicate_auth(s, REGION_USER, user.key, about);
@@ -222,7 +223,7 @@ void region_rereplicate_entry(struct region_state *s, uint8_t space, struct span
                               int64_t now_ms)
 {
     const struct regions *r = s->table;
-    struct entry e = region_entry_find(s, space, key);
+    struct region_entry e = region_entry_find(s, space, key);
     uint32_t group = region_entry_group_id(s, &e);
     const struct region_prefix_rule *rule =
         region_entry_find_prefix_rule(s, &e)
@@ -246,7 +247,7 @@ void region_rereplicate_entry(struct region_state *s, uint8_t space, struct span
               !clock_correction_set_entry_timestamp(s, group, &e, hlc, now_ms)))
         return;
     else if (r->renewing == REGION_END_FORKED && s->rewind_rules)
-        region_assign_new_version_to_diverged_write(s, &e, now_ms);
+        region_renumber_entry_after_fork(s, &e, now_ms);
     region_set_entry_timestamp_and_record_id(s, group, e.hlc, &e);
     struct region_op op = region_op_from_entry(&e);
     region_entry_store(s, group, &e);

@@ -164,7 +164,7 @@ static bool rejects_draft(const struct write *w)
  * the put adds only a limited amount of data for each object that already exists, such as a flag.
  * Such a put is also exempt from prefix quotas. */
 static const struct rule {
-    enum keys_name keys;
+    enum keys_prefix_id keys;
     bool (*fits)(const struct write *w);
     enum reserve_class class;
     bool bounded;
@@ -294,8 +294,8 @@ static bool withdraws_version(const struct kv_version *stored, struct span value
     return false;
 }
 
-bool space_reserve_put_may_disable_or_revoke(const struct kv *kv, struct span key,
-                                             struct span value, struct arena *arena)
+bool space_reserve_put_may_be_essential(const struct kv *kv, struct span key, struct span value,
+                                        struct arena *arena)
 {
     switch (keys_find_reserved_prefix(key)) {
     case KEYS_FLAG:

@@ -157,11 +157,11 @@ bool rollout_client_is_participant(const struct rollout_client *c)
 }
 
 bool rollout_next_client_group(const struct rollout_state *s, const struct rollout_census *c,
-                               size_t *at, struct rollout_client_group *out)
+                               size_t *cursor, struct rollout_client_group *out)
 {
     *out = (struct rollout_client_group){ .first = NULL };
-    for (; *at < c->n; ++*at) {
-        const struct rollout_client *x = &c->clients[*at];
+    for (; *cursor < c->n; ++*cursor) {
+        const struct rollout_client *x = &c->clients[*cursor];
         if (out->first && x->place.bucket != out->place.bucket)
             break;
         if (!rollout_client_is_participant(x) || (c->only && x->environment != c->only))

@@ -12,15 +12,15 @@
  * This leaves room for the error message, because the text that contains both may be truncated. */
 enum { TAG_BYTES_MAX = 160 };
 
-struct span client_error_tag_with_required_permission(struct span error, struct span key,
-                                                      bool prefix, struct arena *arena)
+struct span client_error_restrict_to_key_readers(struct span error, struct span key, bool is_prefix,
+                                                 struct arena *arena)
 {
     struct buf b;
     buf_open(&b, arena->alloc);
     buf_span(&b, TAG_START);
     for (; key.len && b.len < TAG_BYTES_MAX; key = span_from(key, 1))
         percent_encode(span_of(key.data, 1), "/", &b);
-    if (prefix || key.len)
+    if (is_prefix || key.len)
         buf_u8(&b, '*');
     buf_span(&b, TAG_END);
     buf_span(&b, error);

@@ -56,7 +56,7 @@ bool rollout_gate_poll_is_due(const struct rollout *r, const struct rollout_lead
 }
 
 void rollout_gate_record_result(const struct rollout *r, struct rollout_leader_state *m,
-                                size_t gate, int64_t asked_ms, struct rollout_gate_result answer)
+                                size_t gate, int64_t queried_ms, struct rollout_gate_result answer)
 {
     bool bad = answer.verdict == ROLLOUT_BREAKS;
     bool once = r->plan.gates[gate].kind == ROLLOUT_QUERY && !m->outside[gate];
@@ -66,7 +66,7 @@ void rollout_gate_record_result(const struct rollout *r, struct rollout_leader_s
     if (bad && (once || !r->state.n_waves))
         answer.verdict = ROLLOUT_HOLDS;
     m->outside[gate] = bad;
-    m->asked_ms[gate] = asked_ms;
+    m->asked_ms[gate] = queried_ms;
     *kept = answer;
 }
 
@@ -158,15 +158,14 @@ static bool continue_rollout(struct step_context *x)
 static bool fill_wave(struct step_context *x)
 {
     struct rollout_state *s = x->s;
-    int64_t bound =
-        rollout_max_hash_bucket_within_restart_limit(&x->r->plan, s, x->f->census, x->arena);
+    int64_t bound = rollout_max_bucket_within_restart_limit(&x->r->plan, s, x->f->census, x->arena);
     bool writes = bound > rollout_current_wave_bound(s) || s->skip;
     if (!writes)
         return continue_rollout(x);
     s->bounds[s->n_waves - 1] =
         bound > rollout_current_wave_bound(s) ? bound : rollout_current_wave_bound(s);
     if (x->f->tracks)
-        rollout_track_new_wave_processes(s, x->f, x->arena);
+        rollout_start_tracking_wave_clients(s, x->f, x->arena);
     struct rollout_counts k = rollout_count_client_groups(s, x->f->census);
     rollout_store_client_group_counts(s, &k);
     s->roster.populated = x->f->tracks && k.newest;
@@ -177,14 +176,14 @@ static bool fill_wave(struct step_context *x)
 
 static void set_goal(struct step_context *x, int64_t goal)
 {
-    int64_t stop = rollout_find_hash_bucket_of_next_pause(&x->r->plan, x->s, x->f->census);
+    int64_t stop = rollout_next_pause_bucket(&x->r->plan, x->s, x->f->census);
     x->s->goal = stop < goal ? stop : goal;
     x->s->final_goal = stop < goal ? goal : 0;
 }
 
 /* Resumes adding clients to a wave that was paused before it reached its full size. A wave pauses
  * to give an observation period to an environment whose clients missed an earlier, smaller wave
- * (rollout_find_hash_bucket_of_next_pause). */
+ * (rollout_next_pause_bucket). */
 static bool continue_wave(struct step_context *x)
 {
     set_goal(x, x->s->final_goal);
@@ -274,7 +273,7 @@ static struct rollout_selection limit_refill(const struct step_context *x,
     int64_t bound = x->s->bounds[wave];
     grown.bounds[wave] = 0;
     int64_t paced =
-        rollout_max_hash_bucket_within_restart_limit(&x->r->plan, &grown, x->f->census, x->arena);
+        rollout_max_bucket_within_restart_limit(&x->r->plan, &grown, x->f->census, x->arena);
     if (paced >= bound || !(old->limited >> wave & 1))
         return kept;
     if (kept.limits[wave] > paced)

@@ -116,8 +116,8 @@ static void parse_waves(struct plan_parser *r, const struct jdoc *list)
         const struct jdoc *o = &list->items[p->n_waves];
         struct rollout_wave *w = &p->waves[p->n_waves++];
         parse_wave(r, o, w);
-        require(r, r->stored || p->n_waves == list->n || !rollout_wave_has_no_targeting_limits(w),
-                o, "reaches everybody, so it must be the last wave");
+        require(r, r->stored || p->n_waves == list->n || !rollout_wave_targets_all_clients(w), o,
+                "reaches everybody, so it must be the last wave");
         require(r, !w->each.len || span_equal(w->each, rollout_zone_label(p)), o,
                 "all waves with each must name the same label");
     }
@@ -399,7 +399,7 @@ const char *rollout_gate_name(enum rollout_gate_kind kind)
     return names[kind];
 }
 
-bool rollout_wave_has_no_targeting_limits(const struct rollout_wave *w)
+bool rollout_wave_targets_all_clients(const struct rollout_wave *w)
 {
     return !w->where && !w->count && !w->share && !w->each.len;
 }
@@ -424,7 +424,7 @@ static void where_name(const struct jdoc *where, struct buf *out)
 const char *rollout_wave_name(const struct rollout_wave *w, struct arena *arena)
 {
     struct buf b;
-    if (rollout_wave_has_no_targeting_limits(w))
+    if (rollout_wave_targets_all_clients(w))
         return w->flags ? "all users" : "everybody";
     buf_open(&b, arena->alloc);
     if (w->count && !w->flags)
@@ -449,9 +449,9 @@ struct span rollout_zone_label(const struct rollout_plan *p)
 }
 
 /* Config keys sort before flag keys, so checking the first or last change is enough. */
-bool rollout_plan_has_flags_or_configs(const struct rollout_plan *p, bool flags)
+bool rollout_plan_has_change_of_kind(const struct rollout_plan *p, bool is_flag)
 {
-    return p->changes[flags ? p->n_changes - 1 : 0].flag == flags;
+    return p->changes[is_flag ? p->n_changes - 1 : 0].flag == is_flag;
 }
 
 int64_t rollout_approvals_needed(const struct rollout_plan *p)

@@ -114,7 +114,7 @@ struct span rollout_build_region_report(const struct rollout *shared,
         rollout_store_client_group_counts(s, &k);
         s->units += fewer;
         if (f->tracks)
-            rollout_track_new_wave_processes(s, f, arena);
+            rollout_start_tracking_wave_clients(s, f, arena);
         /* The groups that disappeared were never tracked, so the list of processes is
          * incomplete. */
         s->roster.partial = s->roster.partial || fewer;
@@ -156,13 +156,13 @@ struct span rollout_build_region_report(const struct rollout *shared,
 
 struct rollout_gate_result rollout_evaluate_region_reports(const struct rollout *r,
                                                            const struct rollout_inputs *f,
-                                                           int64_t failed)
+                                                           int64_t local_failures)
 {
     struct rollout_gate_result all = { .verdict = ROLLOUT_GOOD };
     for (size_t i = 0; i < f->n_regions; i++) {
         const struct rollout_region_report *seen = &f->regions[i];
         struct span name = seen->tally.name;
-        failed += seen->tally.failed;
+        local_failures += seen->tally.failed;
         if (seen->silent)
             rollout_keep_worse_gate_result(
                 &all,
@@ -176,11 +176,11 @@ struct rollout_gate_result rollout_evaluate_region_reports(const struct rollout 
             &all, rollout_make_gate_result(seen->verdict, "region %.*s: %.*s", SPAN_ARG(name),
                                            SPAN_ARG(seen->why)));
     }
-    if (failed > r->plan.errors_max)
+    if (local_failures > r->plan.errors_max)
         rollout_keep_worse_gate_result(
             &all,
             rollout_make_gate_result(ROLLOUT_BREAKS, "%lld units of all regions report errors",
-                                     (long long)failed));
+                                     (long long)local_failures));
     /* This region stopped the rollout because a gate failed, before it became the home region. That
      * failure still counts. */
     if (r->stopped)

@@ -159,11 +159,11 @@ void rollout_wave_write_json(struct jsonw *w, const struct rollout_wave *wave);
 void rollout_gate_write_json(struct jsonw *w, const struct rollout_gate *g);
 
 const char *rollout_gate_name(enum rollout_gate_kind kind);
-bool rollout_wave_has_no_targeting_limits(const struct rollout_wave *w);
+bool rollout_wave_targets_all_clients(const struct rollout_wave *w);
 /* Returns a description of the wave, such as "zone b". */
 const char *rollout_wave_name(const struct rollout_wave *w, struct arena *arena);
-/* True if the plan changes any flag (if flags is true) or any config (if it is false). */
-bool rollout_plan_has_flags_or_configs(const struct rollout_plan *p, bool flags);
+/* True if the plan changes any flag (if is_flag is true) or any config (if it is false). */
+bool rollout_plan_has_change_of_kind(const struct rollout_plan *p, bool is_flag);
 /* Returns the number of approvals that each wave needs. */
 int64_t rollout_approvals_needed(const struct rollout_plan *p);
 /* Returns the checksum of a version's type and value, or 0 for NULL. */
@@ -292,11 +292,11 @@ struct rollout {
 
 /* Returns the key of a rollout's plan (KEYS_ROLLOUT) or state (KEYS_ROLLOUT_STATE), with the suffix
  * appended. */
-struct span rollout_build_store_key(enum keys_name row, int64_t id, const char *suffix,
+struct span rollout_build_store_key(enum keys_prefix_id prefix, int64_t id, const char *suffix,
                                     struct arena *arena);
-/* Returns the key that holds the not yet published new value of a key or, if mixed_flag is set, the
- * flag definition that splits users between the old and new values. */
-struct span rollout_staged_value_key(int64_t id, bool mixed_flag, struct span key,
+/* Returns the key that holds the not yet published new value of a key or, if is_split_flag is set,
+ * the flag definition that splits users between the old and new values. */
+struct span rollout_staged_value_key(int64_t id, bool is_split_flag, struct span key,
                                      struct keys_buffer *buffer);
 /* Returns the rollout id in a state record's key, or 0 if the key is malformed. */
 int64_t rollout_id_from_state_key(const struct kv_version *state);
@@ -339,8 +339,8 @@ struct rollout_client_bucket rollout_compute_client_bucket(const struct rollout_
 /* Returns the first wave (counted from 1) that gives the caller the new values, or 0 if none
  * does. */
 size_t rollout_first_wave_for_client(const struct rollout_state *s,
-                                     struct rollout_client_bucket place);
-bool rollout_has_started_flag_waves(const struct rollout_plan *p, const struct rollout_state *s);
+                                     struct rollout_client_bucket bucket);
+bool rollout_current_wave_is_for_flags(const struct rollout_plan *p, const struct rollout_state *s);
 
 struct rollout_view {
     const struct rollout_set *set;
@@ -397,10 +397,9 @@ void rollout_split_key(struct span key, struct span *environment, struct span *n
 
 /* Builds one flag definition that gives the new definition to the users in the started waves and
  * the old one to all others. Returns an error message, or NULL. */
-const char *rollout_combine_old_and_new_flag(const struct rollout_plan *p,
-                                             const struct rollout_state *s, struct span before,
-                                             struct span after, struct arena *arena,
-                                             struct span *out);
+const char *rollout_build_split_flag(const struct rollout_plan *p, const struct rollout_state *s,
+                                     struct span old_flag, struct span new_flag,
+                                     struct arena *arena, struct span *out);
 
 /* ---- the index: the set of active rollouts, updated on every change ---- */
 
@@ -417,7 +416,7 @@ const struct rollout_set *rollout_active_set(const struct rollout_index *x);
  * equals that of rollout_active_set if they did not change. */
 const struct rollout_set *rollout_previous_active_set(const struct rollout_index *x);
 /* Returns the revision since which the set of active rollouts has not changed. */
-int64_t rollout_get_active_set_change_revision(const struct rollout_index *x);
+int64_t rollout_active_set_mod_revision(const struct rollout_index *x);
 /* Returns the rollouts that were active at a revision. The set is empty for a compacted
  * revision. */
 const struct rollout_set *rollout_load_set_at_revision(const struct rollout_index *x,
@@ -497,7 +496,7 @@ struct rollout_client {
 uint32_t rollout_compute_client_process_id(struct span user, struct span client,
                                            struct span instance, struct span labels);
 /* True if an active rollout tracks this process and has not recorded its shutdown. */
-bool rollout_is_process_tracked(const struct rollout_set *s, uint32_t id);
+bool rollout_tracks_client_process(const struct rollout_set *s, uint32_t id);
 /* Returns the entry that tracks a client's process, or NULL. */
 const struct rollout_process *
 rollout_find_tracked_process(const struct rollout_tracked_processes *r,
@@ -652,7 +651,7 @@ bool rollout_put_on_hold_for_gate(struct rollout_state *s, const char *gate, str
 bool rollout_gate_poll_is_due(const struct rollout *r, const struct rollout_leader_state *m,
                               size_t gate, int64_t now_ms, int64_t interval_ms);
 void rollout_gate_record_result(const struct rollout *r, struct rollout_leader_state *m,
-                                size_t gate, int64_t asked_ms, struct rollout_gate_result result);
+                                size_t gate, int64_t queried_ms, struct rollout_gate_result result);
 /* Returns a status report for operators: {"bake_left_ms", "gates": [{"verdict", "why"}]}. */
 struct span rollout_format_gate_status(const struct rollout *r,
                                        const struct rollout_leader_state *m, int64_t now_ms,

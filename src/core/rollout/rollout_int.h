@@ -14,7 +14,7 @@ bool rollout_parse_int_in_range(const struct jdoc *v, int64_t min, int64_t max, 
 int64_t rollout_get_json_number_field(const struct jdoc *o, const char *name);
 const struct jdoc *rollout_get_json_list_field(const struct jdoc *o, const char *name);
 /* Writes the JSON field only if the value is true. */
-void rollout_write_field_if_true(struct jsonw *w, const char *name, bool truth);
+void rollout_write_field_if_true(struct jsonw *w, const char *name, bool value);
 double rollout_parse_double(struct span number); /* Returns NaN if the text is not a number. */
 
 /* ---- labels.c, hours.c, plan.c, view.c ---- */
@@ -41,10 +41,10 @@ struct rollout_client_group {
     bool in, speaks, subscribes;
 };
 bool rollout_client_is_participant(const struct rollout_client *c);
-/* Stores the next client group of `c` in *out. *at is the cursor and starts at 0. Returns false at
+/* Stores the next client group of `c` in *out. *cursor starts at 0. Returns false at
  * the end. */
 bool rollout_next_client_group(const struct rollout_state *s, const struct rollout_census *c,
-                               size_t *at, struct rollout_client_group *out);
+                               size_t *cursor, struct rollout_client_group *out);
 
 /* Stores in s the numbers of subscribing client groups with and without the new values. */
 void rollout_store_client_group_counts(struct rollout_state *s, const struct rollout_counts *k);
@@ -64,8 +64,8 @@ bool rollout_update_tracked_processes(const struct rollout_plan *plan, struct ro
                                       struct arena *arena);
 /* Starts tracking the processes that have the new values. Call it after clients were added to the
  * wave. */
-void rollout_track_new_wave_processes(struct rollout_state *s, const struct rollout_inputs *f,
-                                      struct arena *arena);
+void rollout_start_tracking_wave_clients(struct rollout_state *s, const struct rollout_inputs *f,
+                                         struct arena *arena);
 /* Fills in the counts that come from the tracked processes. Returns the number of client groups in
  * which a process has disappeared without a clean shutdown. */
 int64_t rollout_count_tracked_processes(const struct rollout_tracked_processes *r,
@@ -76,7 +76,7 @@ int64_t rollout_count_tracked_processes(const struct rollout_tracked_processes *
 /* True if the wave selects this client. The client gets the new values only once the wave's hash
  * bound has also risen above its bucket, which this function does not check. */
 bool rollout_wave_includes_client(const struct rollout_state *s, size_t wave,
-                                  struct rollout_client_bucket place);
+                                  struct rollout_client_bucket bucket);
 /* These two functions read and write the JSON fields "limits" and "picks". */
 bool rollout_decode_client_selection(const struct jdoc *parent, struct rollout_selection *out);
 void rollout_encode_client_selection(struct jsonw *w, const struct rollout_selection *s);
@@ -90,15 +90,14 @@ int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct ro
 /* Returns the hash value at which the current wave must pause for observation, or ROLLOUT_BOUND_ALL
  * for no pause. This keeps an environment from skipping a wave. For example, if it had no clients
  * during the 10% wave, the 50% wave pauses once 10% of its clients have the new values. */
-int64_t rollout_find_hash_bucket_of_next_pause(const struct rollout_plan *p,
-                                               const struct rollout_state *s,
-                                               const struct rollout_census *c);
+int64_t rollout_next_pause_bucket(const struct rollout_plan *p, const struct rollout_state *s,
+                                  const struct rollout_census *c);
 /* Returns how far the current wave's hash bound can rise without restarting too many instances of
  * one application at once. */
-int64_t rollout_max_hash_bucket_within_restart_limit(const struct rollout_plan *p,
-                                                     const struct rollout_state *s,
-                                                     const struct rollout_census *c,
-                                                     struct arena *arena);
+int64_t rollout_max_bucket_within_restart_limit(const struct rollout_plan *p,
+                                                const struct rollout_state *s,
+                                                const struct rollout_census *c,
+                                                struct arena *arena);
 
 /* ---- gates.c ---- */
 
@@ -126,11 +125,11 @@ void rollout_apply_local_region_report(struct rollout *r,
 /* Replaces *a with the candidate if the candidate's verdict is worse. */
 void rollout_keep_worse_gate_result(struct rollout_gate_result *a,
                                     struct rollout_gate_result candidate);
-/* Combines the other regions' reports into one verdict. `failed` is the number of client groups in
- * this region that report errors. */
+/* Combines the other regions' reports into one verdict. `local_failures` is the number of client
+ * groups in this region that report errors. */
 struct rollout_gate_result rollout_evaluate_region_reports(const struct rollout *r,
                                                            const struct rollout_inputs *f,
-                                                           int64_t failed);
+                                                           int64_t local_failures);
 
 /* ---- registry.c: service records indexed by client and instance ---- */
 

@@ -347,8 +347,7 @@ TEST(rollout_a_mixed_flag_is_one_side_for_each_user)
                     mix;
         setup("\"waves\":[{\"percent\":50,\"flags\":true},{\"flags\":true}]", 0);
         step(1);
-        EXPECT(
-            !rollout_combine_old_and_new_flag(&r.plan, &r.state, sides[0], sides[1], &arena, &mix));
+        EXPECT(!rollout_build_split_flag(&r.plan, &r.state, sides[0], sides[1], &arena, &mix));
         for (int user = 0; user < 16; user++) {
             bool in = flag_murmur3(arena_format_span(&arena, "su%d", user), 0) < 1U << 31;
             EXPECT(span_equal(variant_of(mix, user), variant_of(sides[in], user)));

@@ -162,7 +162,7 @@ uint32_t rollout_compute_client_process_id(struct span user, struct span client,
     return id;
 }
 
-bool rollout_is_process_tracked(const struct rollout_set *s, uint32_t id)
+bool rollout_tracks_client_process(const struct rollout_set *s, uint32_t id)
 {
     for (size_t i = 0; i < s->n; i++) {
         const struct rollout_tracked_processes *r = &s->items[i]->state.roster;
@@ -366,8 +366,8 @@ bool rollout_update_tracked_processes(const struct rollout_plan *plan, struct ro
 /* Updates the list of tracked client processes (the roster) after a wave has gained clients.
  * Processes that disappeared earlier are forgotten, because the gates have since passed or were
  * skipped. If the list cannot hold all processes, those of the newest wave have priority. */
-void rollout_track_new_wave_processes(struct rollout_state *s, const struct rollout_inputs *f,
-                                      struct arena *arena)
+void rollout_start_tracking_wave_clients(struct rollout_state *s, const struct rollout_inputs *f,
+                                         struct arena *arena)
 {
     struct update u = begin_update(s, f, arena);
     for (size_t i = u.roster->n; i-- > 0;) {

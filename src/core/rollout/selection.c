@@ -3,15 +3,15 @@
 #include "core/rollout/rollout_int.h"
 
 bool rollout_wave_includes_client(const struct rollout_state *s, size_t wave,
-                                  struct rollout_client_bucket place)
+                                  struct rollout_client_bucket bucket)
 {
     const struct rollout_selection *x = &s->selection;
-    if (!(place.waves >> wave & 1))
+    if (!(bucket.waves >> wave & 1))
         return false;
-    if (!(x->limited >> wave & 1) || place.bucket < x->limits[wave])
+    if (!(x->limited >> wave & 1) || bucket.bucket < x->limits[wave])
         return true;
     for (size_t i = 0; i < x->n_picks; i++)
-        if (x->picks[i].bucket == place.bucket && x->picks[i].wave == wave)
+        if (x->picks[i].bucket == bucket.bucket && x->picks[i].wave == wave)
             return true;
     return false;
 }

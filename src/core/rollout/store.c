@@ -8,20 +8,20 @@
 
 /* ---- keys ---- */
 
-struct span rollout_build_store_key(enum keys_name row, int64_t id, const char *below,
+struct span rollout_build_store_key(enum keys_prefix_id prefix, int64_t id, const char *below,
                                     struct arena *arena)
 {
-    return arena_format_span(arena, "%.*s%016lld%s", SPAN_ARG(keys_prefix(row)), (long long)id,
+    return arena_format_span(arena, "%.*s%016lld%s", SPAN_ARG(keys_prefix(prefix)), (long long)id,
                              below);
 }
 
-struct span rollout_staged_value_key(int64_t id, bool mix, struct span key,
+struct span rollout_staged_value_key(int64_t id, bool is_split_flag, struct span key,
                                      struct keys_buffer *room)
 {
     struct span rest = span_from(key, SPAN(ROLLOUT_ROOT).len);
     int len = snprintf((char *)room->bytes, KEYS_BUFFER_BYTES, "%.*s%016lld/%s/%.*s",
-                       SPAN_ARG(keys_prefix(KEYS_ROLLOUT)), (long long)id, mix ? "mix" : "new",
-                       SPAN_ARG(rest));
+                       SPAN_ARG(keys_prefix(KEYS_ROLLOUT)), (long long)id,
+                       is_split_flag ? "mix" : "new", SPAN_ARG(rest));
     CHECK(len > 0 && len < KEYS_BUFFER_BYTES);
     return room->key = span_of(room->bytes, (size_t)len);
 }
@@ -277,7 +277,7 @@ const struct rollout_set *rollout_previous_active_set(const struct rollout_index
     return x->before;
 }
 
-int64_t rollout_get_active_set_change_revision(const struct rollout_index *x)
+int64_t rollout_active_set_mod_revision(const struct rollout_index *x)
 {
     return x->since;
 }

@@ -58,21 +58,21 @@ struct rollout_client_bucket rollout_compute_client_bucket(const struct rollout_
                                          0 };
     for (size_t i = 0; i < p->n_waves && !p->waves[i].flags; i++)
         if (labels.len ? matches(p->waves[i].where, labels, region)
-                       : rollout_wave_has_no_targeting_limits(&p->waves[i]))
+                       : rollout_wave_targets_all_clients(&p->waves[i]))
             out.waves |= UINT64_C(1) << i;
     return out;
 }
 
 size_t rollout_first_wave_for_client(const struct rollout_state *s,
-                                     struct rollout_client_bucket place)
+                                     struct rollout_client_bucket bucket)
 {
     for (size_t i = 0; i < s->n_waves; i++)
-        if (place.bucket < s->bounds[i] && rollout_wave_includes_client(s, i, place))
+        if (bucket.bucket < s->bounds[i] && rollout_wave_includes_client(s, i, bucket))
             return i + 1;
     return 0;
 }
 
-bool rollout_has_started_flag_waves(const struct rollout_plan *p, const struct rollout_state *s)
+bool rollout_current_wave_is_for_flags(const struct rollout_plan *p, const struct rollout_state *s)
 {
     return s->n_waves && p->waves[s->n_waves - 1].flags;
 }
@@ -256,13 +256,12 @@ static void wave_rule(const struct rollout_plan *p, const struct rollout_wave *w
     buf_text(out, "]}");
 }
 
-const char *rollout_combine_old_and_new_flag(const struct rollout_plan *p,
-                                             const struct rollout_state *s, struct span before,
-                                             struct span after, struct arena *arena,
-                                             struct span *out)
+const char *rollout_build_split_flag(const struct rollout_plan *p, const struct rollout_state *s,
+                                     struct span old_flag, struct span new_flag,
+                                     struct arena *arena, struct span *out)
 {
     struct buf rule, mix;
-    *out = after;
+    *out = new_flag;
     if (s->n_waves == p->n_waves)
         return NULL;
     buf_open(&rule, arena->alloc);
@@ -275,7 +274,7 @@ const char *rollout_combine_old_and_new_flag(const struct rollout_plan *p,
         }
     buf_text(&rule, "false]}");
     const char *why =
-        flagset_build_conditional_flag(before, after, arena_take(arena, &rule), arena, &mix);
+        flagset_build_conditional_flag(old_flag, new_flag, arena_take(arena, &rule), arena, &mix);
     *out = arena_take(arena, &mix);
     return why;
 }

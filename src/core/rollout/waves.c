@@ -37,7 +37,7 @@ static int64_t bound_for_units(const struct rollout_plan *p, const struct rollou
                                const struct rollout_census *c)
 {
     const struct rollout_wave *w = &p->waves[s->n_waves];
-    if (w->flags || rollout_wave_has_no_targeting_limits(w))
+    if (w->flags || rollout_wave_targets_all_clients(w))
         return ROLLOUT_BOUND_ALL;
     int64_t all = count_matching_units(c, s->n_waves), goal = 0;
     if (!w->count && !w->share)
@@ -155,8 +155,8 @@ int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct ro
 {
     const struct rollout_wave *w = &p->waves[s->n_waves];
     struct rollout_selection *x = &s->selection;
-    if (!c->limits || w->flags || rollout_wave_has_no_targeting_limits(w) ||
-        (!w->count && !w->share) || !count_matching_units(c, s->n_waves))
+    if (!c->limits || w->flags || rollout_wave_targets_all_clients(w) || (!w->count && !w->share) ||
+        !count_matching_units(c, s->n_waves))
         return lowest_bound(p, s, c);
     /* If the wave has no limit yet, start the limit at the wave's current bound. Clients below that
      * bound already have the new values, and a lower limit would take them away. */
@@ -209,9 +209,8 @@ static int64_t bound_to_reach(const struct rollout_state *s, const struct rollou
     return ROLLOUT_BOUND_ALL;
 }
 
-int64_t rollout_find_hash_bucket_of_next_pause(const struct rollout_plan *p,
-                                               const struct rollout_state *s,
-                                               const struct rollout_census *c)
+int64_t rollout_next_pause_bucket(const struct rollout_plan *p, const struct rollout_state *s,
+                                  const struct rollout_census *c)
 {
     int64_t lowest = ROLLOUT_BOUND_ALL;
     for (struct rollout_census one = *c; next_environment(&one);)
@@ -254,10 +253,9 @@ static void count_once(int64_t *count, int64_t *last, const struct rollout_clien
     *last = (int64_t)x->place.bucket + 1;
 }
 
-int64_t rollout_max_hash_bucket_within_restart_limit(const struct rollout_plan *p,
-                                                     const struct rollout_state *s,
-                                                     const struct rollout_census *c,
-                                                     struct arena *arena)
+int64_t rollout_max_bucket_within_restart_limit(const struct rollout_plan *p,
+                                                const struct rollout_state *s,
+                                                const struct rollout_census *c, struct arena *arena)
 {
     int64_t bound = s->goal;
     struct map programs;
@@ -414,7 +412,7 @@ static bool hosts_are_inseparable(const struct wave_builder *b,
 {
     const struct rollout_plan *p = b->asked;
     const struct rollout_wave *w = p->waves;
-    if ((p->n_waves && (w->where || w->each.len || rollout_wave_has_no_targeting_limits(w))) ||
+    if ((p->n_waves && (w->where || w->each.len || rollout_wave_targets_all_clients(w))) ||
         (b->regions.n > 1 && groups_by(p, "region")))
         return false;
     const struct rollout_client *unit = NULL;
@@ -456,7 +454,7 @@ static const char *add_for_configs(struct wave_builder *x)
                                 rollout_wave_name(w, x->arena));
         if (w->each.len)
             add_zones(x, *w);
-        else if (!rollout_wave_has_no_targeting_limits(w))
+        else if (!rollout_wave_targets_all_clients(w))
             add_wave(x, *w);
     }
     add_wave(x, (struct rollout_wave){ .where = NULL });
@@ -488,13 +486,13 @@ static const char *add_for_flags(struct wave_builder *x)
         const struct rollout_wave *w = &x->asked->waves[i];
         if (w->each.len && !first)
             return "the users of a flag cannot be listed: use where instead of each";
-        if (rollout_wave_has_no_targeting_limits(w) || w->each.len || (first && w->where))
+        if (rollout_wave_targets_all_clients(w) || w->each.len || (first && w->where))
             continue;
         if (i && x->n == first)
             replace_first_wave(x, rollout_wave_fraction(w));
         add_wave(x, *w);
     }
-    bool at_once = x->asked->n_waves && rollout_wave_has_no_targeting_limits(x->asked->waves);
+    bool at_once = x->asked->n_waves && rollout_wave_targets_all_clients(x->asked->waves);
     if (x->n == first && !at_once) {
         replace_first_wave(x, percents[0] * 100);
         for (size_t i = 0; i < sizeof(percents) / sizeof(*percents); i++)
@@ -513,7 +511,7 @@ enum err rollout_expand_requested_waves(struct rollout_plan *p, const struct rol
     struct wave_builder x = {
         .asked = p, .census = c, .arena = arena, .regions = regions, .end = ROLLOUT_WAVES_MAX
     };
-    *why = rollout_plan_has_flags_or_configs(p, false) ? add_for_configs(&x) : NULL;
+    *why = rollout_plan_has_change_of_kind(p, false) ? add_for_configs(&x) : NULL;
     if (*why)
         return ERR_ROLLOUT_REACHES_NOBODY;
     if (p->guarded && (hosts_are_inseparable(&x, c->clients, c->n) ||
@@ -523,7 +521,7 @@ enum err rollout_expand_requested_waves(struct rollout_plan *p, const struct rol
             "on all clients, so all hosts would change at once";
         return ERR_GUARD_ROLLOUT;
     }
-    *why = rollout_plan_has_flags_or_configs(p, true) ? add_for_flags(&x) : NULL;
+    *why = rollout_plan_has_change_of_kind(p, true) ? add_for_flags(&x) : NULL;
     if (x.over)
         *why = "these come to more than 20 waves, with the last one for everybody";
     if (*why)

@@ -24,14 +24,15 @@ bool store_key_holds_keyring(struct span key)
 
 /* The prefix ends with two slashes. That is unambiguous, because no key ring's name has an empty
  * path segment. */
-struct span keyring_entry_key_prefix(const char *root, struct span at, struct arena *arena)
+struct span keyring_archive_key_prefix(const char *root, struct span ring_key, struct arena *arena)
 {
-    CHECK(span_starts(at, RESERVED));
-    return ARENA_JOIN(arena, span_text(root), span_from(at, RESERVED.len), SPAN("//"));
+    CHECK(span_starts(ring_key, RESERVED));
+    return ARENA_JOIN(arena, span_text(root), span_from(ring_key, RESERVED.len), SPAN("//"));
 }
 
-struct keyring_entry keyring_encode_entry(const char *root, struct span at,
-                                          const struct secret_keys *keys, struct arena *arena)
+struct keyring_entry keyring_encode_archive_entry(const char *root, struct span ring_key,
+                                                  const struct secret_keys *keys,
+                                                  struct arena *arena)
 {
     struct buf b;
     if (!keys->n)
@@ -42,8 +43,9 @@ struct keyring_entry keyring_encode_entry(const char *root, struct span at,
     struct span id = arena_format_span(arena, "%016" PRIx64 "%016" PRIx64,
                                        siphash((struct siphash_key){ 0, 0 }, value, SPAN_NONE),
                                        siphash((struct siphash_key){ 1, 0 }, value, SPAN_NONE));
-    return (struct keyring_entry){ ARENA_JOIN(arena, keyring_entry_key_prefix(root, at, arena), id),
-                                   value };
+    return (struct keyring_entry){
+        ARENA_JOIN(arena, keyring_archive_key_prefix(root, ring_key, arena), id), value
+    };
 }
 
 uint64_t keyring_key_fingerprint(const struct secret_key *k)
@@ -82,19 +84,20 @@ static bool has_same_settings(struct span at, const struct secret_keys *a,
     return a->deletable == b->deletable && span_equal(a->settings, b->settings);
 }
 
-struct keyring_loss keyring_find_keys_lost_in_conflict(struct span at, struct span lost,
+struct keyring_loss keyring_find_keys_lost_in_conflict(struct span ring_key, struct span lost,
                                                        struct span won, bool deleted,
                                                        struct arena *arena)
 {
     struct keyring_loss out = { 0 };
     struct secret_keys loser, winner;
     size_t n = 0, next = 0;
-    if (!store_key_holds_keyring(at) || (deleted && span_starts(at, SPAN(SECRET_TRANSIT))) ||
+    if (!store_key_holds_keyring(ring_key) ||
+        (deleted && span_starts(ring_key, SPAN(SECRET_TRANSIT))) ||
         secret_keys_read(lost, arena, &loser) != ERR_OK)
         return out;
     if (secret_keys_read(won, arena, &winner) != ERR_OK)
         winner.n = 0;
-    out.only_keys = winner.n && has_same_settings(at, &loser, &winner);
+    out.only_keys = winner.n && has_same_settings(ring_key, &loser, &winner);
     for (size_t i = 0; i < loser.n; i++) { /* both are sorted by number */
         while (next < winner.n && winner.items[next].number < loser.items[i].number)
             next++;
@@ -102,7 +105,7 @@ struct keyring_loss keyring_find_keys_lost_in_conflict(struct span at, struct sp
             loser.items[n++] = loser.items[i];
     }
     loser.n = n;
-    out.keep = keyring_encode_entry(KEYRING_NEW, at, &loser, arena);
+    out.keep = keyring_encode_archive_entry(KEYRING_NEW, ring_key, &loser, arena);
     return out;
 }
 
@@ -110,13 +113,13 @@ struct keyring_loss keyring_find_keys_lost_in_conflict(struct span at, struct sp
  * clients store a version in 32 bits, so the ranges should stay below 2^31. For that reason, eras
  * from WIDE_ERAS on get only NARROW_VERSIONS numbers each. A transit key that uses up such a small
  * range continues in a full-size range above 2^31. */
-int64_t keyring_next_version(int64_t last, int64_t era)
+int64_t keyring_next_version(int64_t last, int64_t failover_epoch)
 {
     enum { WIDE_ERAS = 10000, NARROW_VERSIONS = 1000 };
-    int64_t base = era * SECRET_ERA_VERSIONS;
-    if (era >= WIDE_ERAS) {
-        int64_t narrow =
-            (int64_t)WIDE_ERAS * SECRET_ERA_VERSIONS + (era - WIDE_ERAS) * NARROW_VERSIONS;
+    int64_t base = failover_epoch * SECRET_ERA_VERSIONS;
+    if (failover_epoch >= WIDE_ERAS) {
+        int64_t narrow = (int64_t)WIDE_ERAS * SECRET_ERA_VERSIONS +
+                         (failover_epoch - WIDE_ERAS) * NARROW_VERSIONS;
         int64_t end = narrow + NARROW_VERSIONS;
         base = last < end && end <= INT32_MAX ? narrow : base + INT32_MAX;
     }

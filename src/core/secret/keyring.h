@@ -23,22 +23,23 @@
 bool store_key_holds_keyring(struct span key);
 /* Like store_key_holds_keyring, but true only for a key of the transit engine. */
 bool keyring_is_transit_key(struct span key);
-/* Returns the key prefix for the saved encryption keys of the key ring stored at `at`. `root` is
- * KEYRING_KEPT or KEYRING_NEW. */
-struct span keyring_entry_key_prefix(const char *root, struct span at, struct arena *arena);
+/* Returns the key prefix for the saved encryption keys of the key ring stored at `ring_key`. `root`
+ * is KEYRING_KEPT or KEYRING_NEW. */
+struct span keyring_archive_key_prefix(const char *root, struct span ring_key, struct arena *arena);
 
 struct keyring_entry {
     /* The store key and value; both empty if there is nothing to archive. */
     struct span name, value;
 };
-/* Encodes encryption keys for archiving. `at` is the store key of their key ring, and `root` is the
- * prefix under which the returned entry is to be stored. */
-struct keyring_entry keyring_encode_entry(const char *root, struct span at,
-                                          const struct secret_keys *keys, struct arena *arena);
+/* Encodes encryption keys for archiving. `ring_key` is the store key of their key ring, and `root`
+ * is the prefix under which the returned entry is to be stored. */
+struct keyring_entry keyring_encode_archive_entry(const char *root, struct span ring_key,
+                                                  const struct secret_keys *keys,
+                                                  struct arena *arena);
 
-/* Returns the next version number of a transit key whose newest version is `last`. `era` selects
- * the range of numbers reserved for the current home region (core/region/era.h). */
-int64_t keyring_next_version(int64_t last, int64_t era);
+/* Returns the next version number of a transit key whose newest version is `last`. `failover_epoch`
+ * selects the range of numbers reserved for the current home region (core/region/era.h). */
+int64_t keyring_next_version(int64_t last, int64_t failover_epoch);
 /* Returns a fingerprint of one version of a transit key. It stays the same if the version is
  * re-encrypted with another root key. */
 uint64_t keyring_key_fingerprint(const struct secret_key *k);
@@ -52,9 +53,9 @@ struct keyring_loss {
     struct keyring_entry keep;
     bool only_keys; /* archiving `keep` preserves everything, so no conflict is reported */
 };
-/* Computes what is lost when `won` replaces `lost` as the value of the key ring at `at`. `won` is
- * empty if the ring has no value afterwards, and `deleted` is true if a deletion caused that.
- * Nothing is kept of a deleted transit key, because it was destroyed on purpose. */
-struct keyring_loss keyring_find_keys_lost_in_conflict(struct span at, struct span lost,
+/* Computes what is lost when `won` replaces `lost` as the value of the key ring at `ring_key`.
+ * `won` is empty if the ring has no value afterwards, and `deleted` is true if a deletion caused
+ * that. Nothing is kept of a deleted transit key, because it was destroyed on purpose. */
+struct keyring_loss keyring_find_keys_lost_in_conflict(struct span ring_key, struct span lost,
                                                        struct span won, bool deleted,
                                                        struct arena *arena);

@@ -20,7 +20,7 @@ struct page_builder {
     bool flag;
 };
 
-static void add_scope(struct sink_query *q, enum keys_name kind, struct span environment,
+static void add_scope(struct sink_query *q, enum keys_prefix_id kind, struct span environment,
                       struct arena *arena)
 {
     struct buf b;
@@ -111,7 +111,7 @@ static void add_change(struct page_builder *f, const struct kv_version *v, bool 
         !kv_get_creation_info(f->kv, v, &c.created_ms, &creator) || c.created_ms < 0)
         c.created_ms = c.updated_ms;
     if (!alone)
-        c.reason = change_log_get_for_key_version(f->kv, v);
+        c.reason = change_log_get_message(f->kv, v);
     feed_write_change(&c, f->out);
     f->page.n++;
 }

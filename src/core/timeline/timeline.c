@@ -200,7 +200,7 @@ static bool in_time_range(const struct timeline_query *ask, struct timeline_posi
 static bool split_and_match(const struct timeline_query *ask, const struct source *s,
                             struct span key, struct timeline_change *out)
 {
-    struct span rest = span_from(key, keys_prefix((enum keys_name)s->row).len);
+    struct span rest = span_from(key, keys_prefix((enum keys_prefix_id)s->row).len);
     out->row = s->row;
     out->name = rest;
     if (s->scoped) {
@@ -306,8 +306,8 @@ static bool is_reencryption(const struct kv *kv, const struct kv_version *write)
     return span_is(author, "server") || span_starts(author, SPAN("server for "));
 }
 
-bool timeline_did_write_add_secret_version(const struct kv *kv, const struct kv_version *write,
-                                           struct secret *record)
+bool timeline_write_added_secret_version(const struct kv *kv, const struct kv_version *write,
+                                         struct secret *record)
 {
     enum { COMMIT_MS_MAX = 5000 }; /* longest expected time from creating a version to its commit */
     const struct secret_version *newest =
@@ -333,7 +333,7 @@ static void add_secret(struct timeline *t, const struct kv *kv, const struct kv_
         const struct kv_version *v = w[i].version;
         bool read = read_secret(v, s);
         bool oldest = i + 1 == n;
-        bool edit = read && (oldest ? s->n && !timeline_did_write_add_secret_version(kv, v, s)
+        bool edit = read && (oldest ? s->n && !timeline_write_added_secret_version(kv, v, s)
                                     : read_secret(w[i + 1].version, before) &&
                                           before->current == s->current);
         if (edit && !oldest)
@@ -417,7 +417,7 @@ static void step_rollouts(struct timeline *t, const struct kv *kv,
 static struct span range_of(const struct timeline *t, const struct source *s, struct arena *arena,
                             struct span *end)
 {
-    struct span root = keys_prefix((enum keys_name)s->row);
+    struct span root = keys_prefix((enum keys_prefix_id)s->row);
     struct buf b;
     buf_open(&b, arena->alloc);
     buf_span(&b, root);

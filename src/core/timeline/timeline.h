@@ -27,7 +27,7 @@ struct timeline_change {
     struct timeline_position place; /* revision is 0 if it is no longer known */
     uint32_t sub;                   /* order within the revision */
     uint8_t line;        /* the kind of journal entry (enum journal_what); 0 for a key change */
-    uint8_t row, action; /* for a key change: enum keys_name, enum timeline_action */
+    uint8_t row, action; /* for a key change: enum keys_prefix_id, enum timeline_action */
     bool newest;         /* true if this is the key's latest write */
     int64_t version;     /* 0 if the change has no version */
     struct span scope;   /* the environment of a config or flag, or a secret's namespace */
@@ -88,5 +88,5 @@ const char *timeline_action_name(const struct timeline_change *c); /* for exampl
 struct secret;
 /* Returns true if this write of a secret is known to have added its newest version. Use it when the
  * previous write is not available for comparison. Reads the write's record into *record. */
-bool timeline_did_write_add_secret_version(const struct kv *kv, const struct kv_version *write,
-                                           struct secret *record);
+bool timeline_write_added_secret_version(const struct kv *kv, const struct kv_version *write,
+                                         struct secret *record);

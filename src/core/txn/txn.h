@@ -25,6 +25,6 @@ void txn_require_unchanged(struct txn *t, const struct kv *kv, struct span key);
 void txn_put(struct txn *t, struct span key, struct buf *value); /* closes `value` */
 void txn_delete(struct txn *t, struct span key, struct span range_end);
 
-/* Returns the request, which must not outlive t. If by_node is set, the node itself is the caller
+/* Returns the request, which must not outlive t. If as_system is set, the node itself is the caller
  * and is always authorized; otherwise the caller's identity must still be filled in. */
-struct request txn_to_request(const struct txn *t, bool by_node);
+struct request txn_to_request(const struct txn *t, bool as_system);

@@ -325,7 +325,7 @@ static void read_large_revision(struct watch_hub *hub, struct run *r, const stru
         watch_matcher_add_past_version(r->match, kv, past[i]);
     if (n && i == n)
         return;
-    struct match *m = r->match;
+    struct watch_matcher *m = r->match;
     r->match = NULL;
     watch_matcher_finish_batches(m, r->next, &news->batches, &news->n);
     r->next++;
@@ -337,7 +337,7 @@ static void read_step(struct watch_hub *hub, struct run *r, const struct kv *kv,
 {
     struct kv_cursor cursor = { .revision = r->next };
     const struct kv_version **past = ARENA_ARRAY(arena, const struct kv_version *, r->look + 1);
-    struct match *m = watch_matcher_open(&r->index, arena);
+    struct watch_matcher *m = watch_matcher_open(&r->index, arena);
     size_t n = kv_past(kv, &cursor, past, r->look + 1), whole = n;
     int64_t next = kv_revision(kv) + 1;
     if (n > r->look) {

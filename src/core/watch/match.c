@@ -32,7 +32,7 @@ struct touched {
     size_t n_changes[FILTERS];
 };
 
-struct match {
+struct watch_matcher {
     struct index *index;
     struct arena *arena;
     /* The change being matched. When reading history, it is NULL until the version matches a
@@ -57,7 +57,8 @@ void *watch_matcher_grow_array(struct arena *arena, void *items, size_t n, size_
     return more;
 }
 
-static void add_hit(struct match *m, struct group *g, const struct kv_change *changes, size_t n)
+static void add_hit(struct watch_matcher *m, struct group *g, const struct kv_change *changes,
+                    size_t n)
 {
     struct hit *hit = ARENA_NEW(m->arena, struct hit);
     hit->changes = changes;
@@ -77,7 +78,7 @@ static void add_hit(struct match *m, struct group *g, const struct kv_change *ch
 
 static void on_group_matched(struct group *g, void *context)
 {
-    struct match *m = context;
+    struct watch_matcher *m = context;
     if (!m->change) {
         struct kv_change *past = ARENA_NEW(m->arena, struct kv_change);
         *past = kv_change_of(m->kv, m->version);
@@ -86,7 +87,8 @@ static void on_group_matched(struct group *g, void *context)
     add_hit(m, g, m->change, 1);
 }
 
-static void list_changes(struct match *m, struct touched *t, const struct watcher *w, size_t filter)
+static void list_changes(struct watch_matcher *m, struct touched *t, const struct watcher *w,
+                         size_t filter)
 {
     t->changes[filter] = ARENA_ARRAY(m->arena, const struct kv_change *, t->n_hits);
     for (const struct hit *h = t->first; h; h = h->next)
@@ -104,7 +106,7 @@ static size_t before_start(const struct watcher *w, const struct kv_change **cha
     return i;
 }
 
-static void emit(struct match *m, struct touched *t, int64_t revision)
+static void emit(struct watch_matcher *m, struct touched *t, int64_t revision)
 {
     struct entry *e = t->group->first;
     do {
@@ -142,7 +144,7 @@ static size_t run_length(const struct watch_batch *b, size_t n)
 
 /* Sorts the event batches by watcher, with a natural merge sort. The batches of each watched key or
  * range are already in order. */
-static void sort(struct match *m)
+static void sort(struct watch_matcher *m)
 {
     if (run_length(m->batches, m->n_batches) == m->n_batches)
         return;
@@ -165,21 +167,21 @@ static void sort(struct match *m)
     m->batches = from;
 }
 
-struct match *watch_matcher_open(struct index *x, struct arena *arena)
+struct watch_matcher *watch_matcher_open(struct index *x, struct arena *arena)
 {
-    struct match *m = ARENA_NEW(arena, struct match);
+    struct watch_matcher *m = ARENA_NEW(arena, struct watch_matcher);
     m->index = x;
     m->arena = arena;
     return m;
 }
 
-void watch_matcher_add_change(struct match *m, const struct kv_change *change)
+void watch_matcher_add_change(struct watch_matcher *m, const struct kv_change *change)
 {
     m->change = change;
     index_find(m->index, kv_key(change->now), on_group_matched, m);
 }
 
-void watch_matcher_add_past_version(struct match *m, const struct kv *kv,
+void watch_matcher_add_past_version(struct watch_matcher *m, const struct kv *kv,
                                     const struct kv_version *v)
 {
     m->change = NULL;
@@ -188,14 +190,14 @@ void watch_matcher_add_past_version(struct match *m, const struct kv *kv,
     index_find(m->index, kv_key(v), on_group_matched, m);
 }
 
-void watch_matcher_remove_group(struct match *m, const struct group *g)
+void watch_matcher_remove_group(struct watch_matcher *m, const struct group *g)
 {
     if (g->slot < m->n && m->touched[g->slot].group == g)
         m->touched[g->slot].group = NULL;
 }
 
-void watch_matcher_finish_batches(struct match *m, int64_t revision, struct watch_batch **out,
-                                  size_t *n_out)
+void watch_matcher_finish_batches(struct watch_matcher *m, int64_t revision,
+                                  struct watch_batch **out, size_t *n_out)
 {
     for (size_t i = 0; i < m->n; i++)
         if (m->touched[i].group)
@@ -208,7 +210,7 @@ void watch_matcher_finish_batches(struct match *m, int64_t revision, struct watc
 void watch_match_changes(struct watch_hub *hub, const struct kv_change *changes, size_t n,
                          struct arena *arena, struct watch_batch **out, size_t *n_out)
 {
-    struct match *m = watch_matcher_open(&hub->index, arena);
+    struct watch_matcher *m = watch_matcher_open(&hub->index, arena);
     int64_t revision = n ? changes[0].now->mod_revision : 0;
     if (hub->n == hub->n_behind)
         n = 0; /* there are no synced watchers */
@@ -222,7 +224,7 @@ void watch_match_changes(struct watch_hub *hub, const struct kv_change *changes,
 /* ---- many changes, in runs of ascending keys ---- */
 
 struct runs {
-    struct match *match;
+    struct watch_matcher *match;
     const struct kv_change *changes;
     size_t n;
     const size_t *starts;

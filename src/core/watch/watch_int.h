@@ -12,7 +12,8 @@ struct run {
     size_t look; /* history entries per step; fewer if each matches many watchers */
     /* State for reading a revision that is too large for one step. No watcher joins this set until
      * the revision is delivered. */
-    struct match *match;     /* the matches so far; NULL unless a large revision is being read */
+    /* the matches so far; NULL unless a large revision is being read */
+    struct watch_matcher *match;
     struct kv_cursor cursor; /* where to continue reading */
     int64_t compact;    /* the store's compact revision when reading the large revision began */
     struct arena arena; /* freed one step after the revision's events are delivered */
@@ -54,17 +55,17 @@ void watch_remove_unsynced_watcher(struct watch_hub *hub, struct entry *e);
 
 /* Collects which watchers of an index match a sequence of changes, then returns a batch per
  * watcher. */
-struct match;
+struct watch_matcher;
 /* Makes room for one more item in an arena array, doubling its capacity if needed. */
 void *watch_matcher_grow_array(struct arena *arena, void *items, size_t n, size_t *cap,
                                size_t size);
-struct match *watch_matcher_open(struct index *x, struct arena *arena);
-void watch_matcher_add_change(struct match *m, const struct kv_change *change);
-void watch_matcher_add_past_version(struct match *m, const struct kv *kv,
+struct watch_matcher *watch_matcher_open(struct index *x, struct arena *arena);
+void watch_matcher_add_change(struct watch_matcher *m, const struct kv_change *change);
+void watch_matcher_add_past_version(struct watch_matcher *m, const struct kv *kv,
                                     const struct kv_version *v);
 /* Call when the last watcher of a key or range has been removed. */
-void watch_matcher_remove_group(struct match *m, const struct group *g);
-void watch_matcher_finish_batches(struct match *m, int64_t revision, struct watch_batch **out,
-                                  size_t *n_out);
+void watch_matcher_remove_group(struct watch_matcher *m, const struct group *g);
+void watch_matcher_finish_batches(struct watch_matcher *m, int64_t revision,
+                                  struct watch_batch **out, size_t *n_out);
 /* True if the change passes the watcher's filters. */
 bool watch_change_passes_filters(const struct watcher *w, const struct kv_change *c);

@@ -192,12 +192,12 @@ bool kafka_get_offset_range(struct kafka *k, int64_t *first, int64_t *end)
 /* ---- producing ---- */
 
 struct kafka *kafka_open(const struct kafka_options *o, struct alloc *alloc,
-                         struct sink_error *fault)
+                         struct sink_error *error)
 {
     static const char *const names[] = { FUNCTIONS(LIBRARY_NAME) NULL };
     const char *why = library_load("librdkafka.so.1", names, &rd);
     if (why) {
-        sink_set_error(fault, true, "Kafka needs the package librdkafka1: %s", why);
+        sink_set_error(error, true, "Kafka needs the package librdkafka1: %s", why);
         return NULL;
     }
     /* The murmur2 partitioner picks the same partitions as Kafka's Java clients. A read-only
@@ -213,7 +213,7 @@ struct kafka *kafka_open(const struct kafka_options *o, struct alloc *alloc,
                                 NULL };
     struct kafka *k = mem_alloc(alloc, sizeof(*k));
     *k = (struct kafka){
-        .alloc = alloc, .fault = fault, .o = *o, .timeout_ms = (int)o->timeout_s * 1000
+        .alloc = alloc, .fault = error, .o = *o, .timeout_ms = (int)o->timeout_s * 1000
     };
     k->producer = new_handle(k, RD_KAFKA_PRODUCER, o->read_only ? own + 2 : own);
     if (k->producer && open_topic(k, KAFKA_DATA) && open_topic(k, KAFKA_POSITION))

@@ -55,29 +55,29 @@ static PGconn *connect_to(const struct postgres_options *o)
 }
 
 struct postgres *postgres_open(const struct postgres_options *o, struct alloc *alloc,
-                               struct sink_error *fault)
+                               struct sink_error *error)
 {
     static const char *const names[] = { FUNCTIONS(LIBRARY_NAME) NULL };
     const char *why = library_load("libpq.so.5", names, &pq);
     if (why) {
-        sink_set_error(fault, true, "PostgreSQL needs the package libpq5: %s", why);
+        sink_set_error(error, true, "PostgreSQL needs the package libpq5: %s", why);
         return NULL;
     }
     PQconninfoOption *parsed = pq.PQconninfoParse(o->url, NULL);
     if (!parsed) { /* Do not report libpq's error message, because it may quote the password. */
-        sink_set_error(fault, true,
+        sink_set_error(error, true,
                        "the URL is malformed, or has a parameter that libpq does not know");
         return NULL;
     }
     pq.PQconninfoFree(parsed);
     struct postgres *p = mem_alloc(alloc, sizeof(*p));
-    *p = (struct postgres){ alloc, fault, connect_to(o), (int)o->timeout_s * 1000 };
+    *p = (struct postgres){ alloc, error, connect_to(o), (int)o->timeout_s * 1000 };
     if (pq.PQstatus(p->connection) == CONNECTION_OK) {
         pq.PQsetNoticeProcessor(p->connection, ignore_notice, NULL);
         return p;
     }
     why = pq.PQerrorMessage(p->connection);
-    sink_set_error(fault, is_permanent_error(why), "%s", why);
+    sink_set_error(error, is_permanent_error(why), "%s", why);
     postgres_close(p);
     return NULL;
 }

@@ -245,10 +245,10 @@ static bool read_url(struct redis *r)
 }
 
 struct redis *redis_open(const struct redis_options *o, struct alloc *alloc,
-                         struct sink_error *fault)
+                         struct sink_error *error)
 {
     struct redis *r = mem_alloc(alloc, sizeof(*r));
-    *r = (struct redis){ .alloc = alloc, .fault = fault, .o = *o, .fd = -1 };
+    *r = (struct redis){ .alloc = alloc, .fault = error, .o = *o, .fd = -1 };
     open_buffers(r);
     if (read_url(r)) {
         if (r->master[0] && find_master(r, &r->address) && connect_and_log_in(r))

@@ -27,7 +27,7 @@ struct postgres_options {
     bool writes; /* if several hosts are listed, connect only to the primary */
 };
 struct postgres *postgres_open(const struct postgres_options *o, struct alloc *alloc,
-                               struct sink_error *fault);
+                               struct sink_error *error);
 void postgres_close(struct postgres *p);
 struct postgres_query {
     const char *sql; /* may hold several statements only if there are no parameters */
@@ -49,7 +49,7 @@ struct redis_options { /* the components of the URL; they must outlive the conne
     int64_t timeout_s;
 };
 struct redis *redis_open(const struct redis_options *o, struct alloc *alloc,
-                         struct sink_error *fault);
+                         struct sink_error *error);
 void redis_close(struct redis *r);
 /* Returns the buffer to append commands to; redis_read_item sends them. */
 struct buf *redis_get_send_buffer(struct redis *r);
@@ -80,7 +80,7 @@ struct kafka_options { /* the strings must outlive the connection */
 };
 /* Connects, and creates missing topics. */
 struct kafka *kafka_open(const struct kafka_options *o, struct alloc *alloc,
-                         struct sink_error *fault);
+                         struct sink_error *error);
 void kafka_close(struct kafka *k);
 /* Initializes Kafka transactions, which makes the broker reject all earlier producers with the same
  * transactional ID. Call it once, before kafka_begin_transaction. */

@@ -404,7 +404,7 @@ struct span x509_cross_sign(struct span ca, struct span signer, struct span sign
     return finish(out, good, arena);
 }
 
-bool x509_chain_has_pathlen_zero_and_no_root(struct span chain)
+bool x509_is_pathlen_zero_intermediate(struct span chain)
 {
     STACK_OF(X509) *all = read_certificates(chain);
     bool needs = sk_X509_num(all) > 0 && X509_get_pathlen(sk_X509_value(all, 0)) == 0;

@@ -60,7 +60,7 @@ struct span x509_cross_sign(struct span ca, struct span signer, struct span sign
                             struct arena *arena);
 /* True if the chain's first certificate cannot sign another CA (pathlen:0), and the chain contains
  * no self-signed root. */
-bool x509_chain_has_pathlen_zero_and_no_root(struct span chain);
+bool x509_is_pathlen_zero_intermediate(struct span chain);
 /* Verifies a certificate for both TLS server and client use. `chain` holds the intermediate
  * certificates and `trusted` the trusted CAs. Returns NULL, or the reason why the certificate is
  * rejected. */

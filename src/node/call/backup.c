@@ -164,7 +164,7 @@ static void backups_tick(struct node *n)
     uint64_t size = n->mem.store->used, member_bytes = size + BACKUP_LEAVES_BYTES;
     /* Do not back up a new region that is still waiting for its data. The empty backup would
      * postpone the next one by a whole interval. */
-    bool scans = replica_is_established_leader(n) && !cluster_awaits_region(n) &&
+    bool scans = replica_is_caught_up_leader(n) && !cluster_awaits_region(n) &&
                  loop_now_ms(n->loop) >= b->look_ms;
     if (!scans && file_free_bytes(n->params.data_dir) >= member_bytes)
         return;

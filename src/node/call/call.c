@@ -426,7 +426,7 @@ void call_send_text(struct call *call, struct span text)
         return;
     }
     if (call->node->machine.regions && !c->net.websocket)
-        text = call_send_region_prefix_of_sse_event_id(call, text);
+        text = call_send_sse_id_region_prefix(call, text);
     call_write_text(call, text);
 }
 
@@ -459,7 +459,7 @@ void call_end_text_stream(struct call *call)
     if (call->stream)
         net_stream_write(call->stream, SPAN_NONE, true);
     else
-        net_end_chunked_or_websocket(&c->net, call->node->state.stopping);
+        net_end_streaming_response(&c->net, call->node->state.stopping);
 }
 
 void call_end(struct call *call, enum err e)
@@ -618,7 +618,7 @@ void call_finish_compactions(struct node *n)
 
 bool call_lacks_leader(const struct call *call)
 {
-    return waiter_lacks_required_leader(call->node, &call->waiter);
+    return waiter_required_leader_is_missing(call->node, &call->waiter);
 }
 
 void call_read_now(struct call *call, const struct request *r, struct span message)
@@ -829,7 +829,7 @@ void call_handle_grpc_message(struct call *call, struct span message, struct req
     }
     bool first = !call->asked;
     call->asked = true;
-    if (call->consistency && call_queue_message_if_read_index_needed(call, message, first))
+    if (call->consistency && call_buffer_message_until_read_index(call, message, first))
         return;
     if (kind == GRPC_REFLECTION) {
         reflect(call, message);

@@ -104,7 +104,8 @@ struct call {
     uint8_t conflicts; /* Lost attempts of the write that is proposed next (call_begin_retry). */
     /* A saved raw write, to be checked again if a concurrent write invalidates its guard check. */
     struct fenced_write *fenced;
-    /* The user whose rate limit also applies, because they created the call's Vault token; or NULL. */
+    /* The user whose rate limit also applies, because they created the call's Vault token; or
+     * NULL. */
     const struct span *token_owner;
     bool audited;  /* True once the outcome of the current attempt is in the audit log. */
     bool admitted; /* True once the call has been counted against the rate limits. */
@@ -120,7 +121,7 @@ struct call {
     uint8_t consistency; /* enum consistency, from gRPC metadata */
     bool bounded;        /* the caller accepts state up to staleness_ms old */
     int64_t staleness_ms;
-    /* The revision and headers that call_save_response_revision_and_headers has saved for a delayed
+    /* The revision and headers that call_save_response_metadata has saved for a delayed
      * response, or NULL. */
     const struct read_point *read_point;
     uint32_t place;             /* index in the node's list of all calls */
@@ -196,9 +197,9 @@ static inline struct span call_request_id(struct call *call)
 void call_dispatch(struct call *call, struct request *r, struct span message);
 /* Proposes a write. The call is answered when the write is applied. */
 void call_propose(struct call *call, const struct request *r);
-/* Answers a dry run (waiter.dry_run) that has passed its checks. `unchecked` names the checks that
- * only a real run would make, and `detail` describes the outcome. Both may be NULL. */
-void call_answer_dry_run(struct call *call, const char *unchecked, const char *detail);
+/* Answers a dry run (waiter.dry_run) that has passed its checks. `skipped_checks` names the checks
+ * that only a real run would make, and `detail` describes the outcome. Both may be NULL. */
+void call_answer_dry_run(struct call *call, const char *skipped_checks, const char *detail);
 /* Gives call->rest the callbacks, limits and time that it needs from the node. */
 void call_prepare_rest(struct call *call);
 /* Validates a REST write and may rewrite its request. Returns false if the call has been answered
@@ -286,7 +287,7 @@ void conn_each_socket(struct node *n, size_t most, void (*visit)(void *context, 
                       void *context);
 int64_t conn_count(const struct node *n);
 /* true if any bytes were sent in this loop iteration */
-bool conn_last_flush_sent_output(const struct node *n);
+bool conn_any_sent_this_iteration(const struct node *n);
 void conn_close_all(struct node *n); /* discards unsent output */
 void listen_close(struct node *n);   /* stops accepting connections */
 /* Returns the expiry time of a client certificate, or 0 if --client-crl-file revokes it. */

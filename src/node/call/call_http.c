@@ -458,7 +458,7 @@ static bool validates_on_old_state(const struct call *call)
            (dry_run || !read_barrier_is_unnecessary(n)) && cluster_can_serve_reads(n) &&
            rest_request_modifies_state(rest, &call->http) &&
            (dry_run || !rest_is_raw_kv_request(rest) ||
-            rest_version_precondition_needs_catch_up(rest)) &&
+            rest_conditional_write_needs_read_index(rest)) &&
            rest->request.type != REQUEST_MEMBER_CANCEL;
 }
 

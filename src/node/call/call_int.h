@@ -223,9 +223,10 @@ void call_await_read_index(struct call *call, enum call_consistency consistency,
 /* True if the client has explicitly requested a consistency level that needs a read index. */
 bool call_consistency_needs_read_index(const struct call *call);
 /* Buffers a gRPC message if its call has to wait for a read index first, and returns true in that
- * case. The message is handled after the wait. `first` marks the call's first message, which starts
- * the wait. */
-bool call_queue_message_if_read_index_needed(struct call *call, struct span message, bool first);
+ * case. The message is handled after the wait. `is_first_message` marks the call's first message,
+ * which starts the wait. */
+bool call_buffer_message_until_read_index(struct call *call, struct span message,
+                                          bool is_first_message);
 /* Waits for a read index and then calls `resume`. This needs no credential and checks no
  * permission, so that public routes can use it. `resume` must authorize the caller. */
 void call_await_latest_state(struct call *call, void (*resume)(struct call *call));
@@ -317,10 +318,10 @@ void call_send_forwarded_grpc_status(struct call *call, int code, const char *te
 size_t call_build_consistency_headers(struct call *call, struct http_header *out);
 /* Saves the store's current revision and the consistency headers in call->read_point, for a
  * response that is sent later. */
-void call_save_response_revision_and_headers(struct call *call);
+void call_save_response_metadata(struct call *call);
 /* If this cluster is a region, the ID of a server-sent event starts with the region's name. Sends
  * that prefix and returns the rest of the event. */
-struct span call_send_region_prefix_of_sse_event_id(struct call *call, struct span event);
+struct span call_send_sse_id_region_prefix(struct call *call, struct span event);
 /* Reads the consistency level and the cross-region session token from a gRPC call's metadata. */
 enum err call_parse_consistency(struct call *call, const struct http_request *head) MUST_CHECK;
 /* Returns the age of this member's state in ms, as text that is valid for this iteration. */

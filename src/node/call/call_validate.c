@@ -213,7 +213,7 @@ static enum err check_raw_guards(struct call *call, const struct request *r,
     enum guard_raw_verdict verdict = GUARD_RAW_ALLOWED;
     if (guard_raw_write_needs_check(world.links, n->machine.kv, r))
         verdict = guard_check_raw_write(&world, n->machine.kv, r, &fence, &scratch);
-    flag_add_env_parent_compare_to_raw_write(&world, n->machine.kv, r, &fence, &scratch);
+    flag_require_env_parents_unchanged(&world, n->machine.kv, r, &fence, &scratch);
     if (fence.condition.n_compares && n->machine.level >= MACHINE_LEVEL_RAW_FENCE)
         *out = copy_fence(fence, &n->turn);
     arena_close(&scratch);

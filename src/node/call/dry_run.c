@@ -6,7 +6,7 @@
 #include "base/check.h"
 #include "node/call/call_int.h"
 
-void call_answer_dry_run(struct call *call, const char *unchecked, const char *detail)
+void call_answer_dry_run(struct call *call, const char *skipped_checks, const char *detail)
 {
     struct http_answer a = { .status = 200 };
     struct jsonw w;
@@ -17,7 +17,7 @@ void call_answer_dry_run(struct call *call, const char *unchecked, const char *d
     jsonw_object(&w);
     jsonw_put_bool(&w, "dry_run", true);
     jsonw_put_string_if_set(&w, "detail", detail);
-    jsonw_put_string_if_set(&w, "unchecked", unchecked);
+    jsonw_put_string_if_set(&w, "unchecked", skipped_checks);
     jsonw_object_end(&w);
     a.body = arena_take(&call->arena, &b);
     if (call->method) {

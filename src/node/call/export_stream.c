@@ -38,7 +38,7 @@ static struct export_stream *open_export(struct call *call, const struct reply *
     x->text = rest_export_open(call->rest, reply->revision, &call->arena);
     buf_open(&x->file, &n->alloc);
     audit_log_if_export(call, ERR_OK);
-    call_save_response_revision_and_headers(call);
+    call_save_response_metadata(call);
     call_push_work_item(call, &x->work, &export_work);
     VEC_PUSH(&n->state.serve->exports, &n->alloc, x);
     node_request_loop_iteration(n);

@@ -101,7 +101,7 @@ static enum err authenticate(struct call_request *request)
     return ERR_OK;
 }
 
-void call_copy_login_identity_to_request(struct call_request *request)
+void call_set_request_user_from_login(struct call_request *request)
 {
     CHECK(request->credential_optional && request->stage == CALL_RUNNING);
     request->authenticated = false;
@@ -355,7 +355,7 @@ void call_propose(struct call *call, const struct request *r)
 static void renew(struct call *call, int64_t lease)
 {
     struct node *n = call->node;
-    if (replica_cluster(n)->alone && replica_is_established_leader(n))
+    if (replica_cluster(n)->alone && replica_is_caught_up_leader(n))
         leasing_renew_lease(n, &call->waiter, lease);
     else if (call_lacks_leader(call))
         call_end(call, ERR_NO_LEADER);
@@ -715,20 +715,21 @@ static bool method_needs_barrier(const struct call *call)
            span_is(span_text(call->method->path), "/etcdserverpb.Maintenance/Status");
 }
 
-bool call_queue_message_if_read_index_needed(struct call *call, struct span message, bool first)
+bool call_buffer_message_until_read_index(struct call *call, struct span message,
+                                          bool is_first_message)
 {
     static const struct call_ops ops = { .run = run_held_messages, .gone = free_held_messages };
     struct held_messages *held = (struct held_messages *)call->work;
-    if (first ? !method_needs_barrier(call)
-              : call->work->ops != &busy_ops || held->request.ops != &ops)
+    if (is_first_message ? !method_needs_barrier(call)
+                         : call->work->ops != &busy_ops || held->request.ops != &ops)
         return false;
-    if (first) {
+    if (is_first_message) {
         held = ARENA_NEW(&call->arena, struct held_messages);
         buf_open(&held->bytes, &call->node->alloc);
     }
     buf_u32(&held->bytes, (uint32_t)message.len);
     buf_span(&held->bytes, message);
-    if (first)
+    if (is_first_message)
         submit_barrier(call, &held->request, &ops);
     else if (held->bytes.len > call->node->state.serve->body_bytes_max)
         call_refuse(&held->request, ERR_BODY_TOO_LARGE);

@@ -217,7 +217,7 @@ enum err call_rate_limit_keys(struct call *call, const struct request *counted,
                               const struct span *keys, size_t n_keys) MUST_CHECK;
 /* Sets the request's user to the one that was passed to login_set_identity. This is for protocols
  * that check their own credentials, and therefore set credential_optional. */
-void call_copy_login_identity_to_request(struct call_request *request);
+void call_set_request_user_from_login(struct call_request *request);
 /* Counts a call that is forwarded to another region against its user's rate limit. Fails with
  * ERR_RATE_LIMITED. */
 enum err call_rate_limit_forwarded_request(struct call *call) MUST_CHECK;

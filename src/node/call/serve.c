@@ -4,9 +4,9 @@
 #include <unistd.h>
 #include "node/replica/replica.h"
 
-bool conn_last_flush_sent_output(const struct node *n)
+bool conn_any_sent_this_iteration(const struct node *n)
 {
-    return net_last_flush_sent_output(n->state.serve->net);
+    return net_last_flush_sent_bytes(n->state.serve->net);
 }
 
 int64_t conn_count(const struct node *n)
@@ -176,7 +176,7 @@ static void connections_end(struct node *n)
 static bool connections_run(struct node *n)
 {
     bool more = net_flush(n->state.serve->net);
-    n->state.room = n->state.room || conn_last_flush_sent_output(n);
+    n->state.room = n->state.room || conn_any_sent_this_iteration(n);
     call_free_ended(n);
     return more;
 }

@@ -6,7 +6,7 @@
 
 enum err authorize_request_as_user(void *context, struct span user, struct request *r)
 {
-    const struct asker *a = context;
+    const struct change_author *a = context;
     if (account_user_is_disabled(a->node, user))
         return ERR_PERMISSION_DENIED;
     r->author = user;
@@ -16,17 +16,17 @@ enum err authorize_request_as_user(void *context, struct span user, struct reque
 
 enum err authorize_request_as_change_author(void *context, struct request *r)
 {
-    const struct asker *a = context;
+    const struct change_author *a = context;
     return authorize_request_as_user(context, a->author, r);
 }
 
 static bool has_provider(void *context, struct span name)
 {
-    const struct asker *a = context;
+    const struct change_author *a = context;
     return a->node->subsystems.hooks->provides(a->node, name);
 }
 
-struct config_callbacks config_make_callbacks_acting_as_author(struct asker *a)
+struct config_callbacks config_make_callbacks_for_author(struct change_author *a)
 {
     struct config_callbacks world = { .permits = authorize_request_as_change_author,
                                       .permits_user = authorize_request_as_user,
@@ -39,9 +39,9 @@ struct config_callbacks config_make_callbacks_acting_as_author(struct asker *a)
 const struct config_callbacks *config_make_user_callbacks(struct node *n, struct span user,
                                                           struct arena *arena)
 {
-    struct asker *a = ARENA_NEW(arena, struct asker);
+    struct change_author *a = ARENA_NEW(arena, struct change_author);
     struct config_callbacks *world = ARENA_NEW(arena, struct config_callbacks);
-    *a = (struct asker){ .node = n, .author = user };
-    *world = config_make_callbacks_acting_as_author(a);
+    *a = (struct change_author){ .node = n, .author = user };
+    *world = config_make_callbacks_for_author(a);
     return world;
 }

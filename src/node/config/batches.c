@@ -92,7 +92,7 @@ static void refresh_running(struct node *n, struct batches *b)
 
 /* ---- one step ---- */
 
-static const char *rejection_text(struct node *n, const struct outcome *out)
+static const char *rejection_text(struct node *n, const struct change_outcome *out)
 {
     char text[ERROR_TEXT_MAX];
     if (!out->faults.n)
@@ -111,8 +111,8 @@ static const char *rejection_text(struct node *n, const struct outcome *out)
 static const char *make_step(struct node *n, const struct batch *b, const struct kv_version *next,
                              struct request *r)
 {
-    struct asker asker = { n, kv_author(n->machine.kv, b->head) };
-    struct config_callbacks world = config_make_callbacks_acting_as_author(&asker);
+    struct change_author asker = { n, kv_author(n->machine.kv, b->head) };
+    struct config_callbacks world = config_make_callbacks_for_author(&asker);
     struct config_write_options consent = { .judged = true,
                                             .judged_revision = kv_create_revision(b->head),
                                             .judged_author = asker.author,
@@ -120,7 +120,7 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
                                             .forced = true,
                                             .now = !b->without_now };
     struct kv_txn guards;
-    struct outcome out;
+    struct change_outcome out;
     *r = (struct request){ .type = REQUEST_TXN };
     if (!batch_build_txn_to_apply_step(b, next, n->machine.kv, &n->turn, &r->txn))
         return "what is stored of it is damaged";

@@ -77,18 +77,18 @@ struct config {
 
 /* ---- as_author.c ---- */
 
-struct asker {
+struct change_author {
     struct node *node;
     struct span author;
 };
 
 /* Both functions set r->author to a user, and check that the user is allowed to make the request.
- * `context` points to a struct asker. authorize_request_as_change_author takes the user from that
- * struct, and authorize_request_as_user from `user`. */
+ * `context` points to a struct change_author. authorize_request_as_change_author takes the user
+ * from that struct, and authorize_request_as_user from `user`. */
 enum err authorize_request_as_change_author(void *context, struct request *r);
 enum err authorize_request_as_user(void *context, struct span user, struct request *r);
 /* Returns the callbacks that validate a write on the author's behalf. They point to `a`. */
-struct config_callbacks config_make_callbacks_acting_as_author(struct asker *a);
+struct config_callbacks config_make_callbacks_for_author(struct change_author *a);
 
 /* ---- audit.c ---- */
 

@@ -21,12 +21,12 @@ enum {
 /* Builds and authorizes the publishing request in r. Returns NULL on success, or the reason for
  * rejecting it. */
 static const char *prepare_publish(struct node *n, struct change_set *c,
-                                   const struct kv_version *due, struct asker *asker,
+                                   const struct kv_version *due, struct change_author *asker,
                                    struct request *r)
 {
     const struct kv *kv = n->machine.kv;
     struct kv_txn guards;
-    struct outcome out;
+    struct change_outcome out;
     const char *why = draft_build_publish_due_txn(c, kv, due, &n->turn, &asker->author);
     if (why)
         return why;
@@ -70,8 +70,8 @@ static void prepare_failure(struct node *n, const struct kv_version *due, const 
 
 static bool propose_draft(struct node *n, const struct kv_version *due)
 {
-    struct asker asker = { .node = n };
-    struct config_callbacks world = config_make_callbacks_acting_as_author(&asker);
+    struct change_author asker = { .node = n };
+    struct config_callbacks world = config_make_callbacks_for_author(&asker);
     struct config_write_options consent = { 0 };
     struct change_set c = { .world = &world, .consent = &consent, .now_ms = loop_wall_ms(n->loop) };
     struct request r;

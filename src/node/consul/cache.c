@@ -19,7 +19,7 @@ static void write_cache_key(const struct consul_query *q, struct buf *out)
 }
 
 void consul_get_or_build_response(struct consul_query *q, const struct catalog *c,
-                                  struct http_answer *out, bool *zipped)
+                                  struct http_answer *out, bool *gzipped)
 {
     struct node *n = q->owner->node;
     struct response_cache *all = &n->state.consul->shares;
@@ -37,14 +37,14 @@ void consul_get_or_build_response(struct consul_query *q, const struct catalog *
         response_cache_acquire_entry(all, &n->alloc, buf_all(&question), state, &old);
     buf_close(&question);
     if (old)
-        consul_encode_catalog(q, c, &s->body, out);
+        consul_encode_catalog_response(q, c, &s->body, out);
     if (old && out->status != 200) {
         response_cache_abandon_entry(all, s);
-        *zipped = false;
+        *gzipped = false;
         return;
     }
-    *zipped = response_cache_commit_entry(all, s, q->zips && !q->call.pretty);
-    *out = (struct http_answer){ .status = 200, .body = buf_all(*zipped ? &s->zipped : &s->body) };
+    *gzipped = response_cache_commit_entry(all, s, q->zips && !q->call.pretty);
+    *out = (struct http_answer){ .status = 200, .body = buf_all(*gzipped ? &s->zipped : &s->body) };
     http_answer_add_header(out, "content-type", SPAN("application/json"));
     if (q->call.cached)
         http_answer_add_header(out, "x-cache", old ? SPAN("MISS") : SPAN("HIT"));

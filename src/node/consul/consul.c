@@ -122,7 +122,7 @@ static size_t members_of(struct node *n, struct consul_member *out, size_t *self
     for (size_t i = 0; i < replica_cluster(n)->n; i++) {
         const struct member *m = &replica_cluster(n)->members[i];
         struct consul_member *to = &out[count];
-        if (!registry_get_catalog_node_of_member(n, i, &n->turn, &to->place))
+        if (!registry_member_to_catalog_node(n, i, &n->turn, &to->place))
             continue;
         to->leads = m->id == replica_leader_id(n);
         to->alive = m->id == n->header.member_id || peers_connected(n, m->id);
@@ -133,8 +133,8 @@ static size_t members_of(struct node *n, struct consul_member *out, size_t *self
     return count;
 }
 
-void consul_encode_catalog(struct consul_query *q, const struct catalog *c, struct buf *body,
-                           struct http_answer *out)
+void consul_encode_catalog_response(struct consul_query *q, const struct catalog *c,
+                                    struct buf *body, struct http_answer *out)
 {
     struct node *n = q->owner->node;
     struct consul_member members[RAFT_MEMBERS_MAX];
@@ -298,7 +298,7 @@ static void read_agent(struct consul_query *q, const struct catalog *c)
     struct http_answer a;
     struct buf body;
     buf_open(&body, &q->owner->node->alloc);
-    consul_encode_catalog(q, c, &body, &a);
+    consul_encode_catalog_response(q, c, &body, &a);
     struct span list;
     if (q->agent_node.len && http_header_find(&q->owner->http, CONSUL_READABLE_HEADER, &list))
         http_answer_add_header(&a, CONSUL_READABLE_HEADER, select_readable(q, list));
@@ -638,7 +638,7 @@ static bool adopt_agent_node(struct consul_query *q)
         consul_build_text_response(500, SPAN("The agent has closed the connection"), &a);
     } else {
         struct span key =
-            catalog_node_name_to_agent_key_part(c, SPAN(CATALOG_NS), q->agent_node, &call->arena);
+            catalog_agent_key_from_node_name(c, SPAN(CATALOG_NS), q->agent_node, &call->arena);
         if (!catalog_parse_address(key, &ip) || span_equal(key, q->agent)) {
             q->agent = key;
             return true;
@@ -769,7 +769,7 @@ static bool open(struct node *n)
 
 static bool begin(struct node *n)
 {
-    consul_reset_change_history(n);
+    consul_clear_recent_key_changes(n);
     return true;
 }
 

@@ -105,7 +105,8 @@ struct consul_blocking_queries {
     size_t gone_at;
     int64_t gone_since; /* The ring buffer `gone` holds every deletion after this revision. */
     int64_t newest_key; /* The revision of the last change of a Consul key. */
-    /* The store's revision when a checkpoint was last loaded; see consul_reset_change_history. */
+    /* The store's revision when a checkpoint was last loaded; see
+     * consul_clear_recent_key_changes. */
     int64_t loaded;
 };
 
@@ -122,7 +123,7 @@ int64_t consul_remaining_catch_up_wait_ms(struct consul_query *q);
  * then assume that any key may have changed up to the checkpoint's revision. This is necessary
  * because a checkpoint does not show which keys were deleted, or which writes a restore has
  * undone. */
-void consul_reset_change_history(struct node *n);
+void consul_clear_recent_key_changes(struct node *n);
 /* True if `key` was deleted after revision `since`. Unless `kind` is CONSUL_OF_KEY, `key` is a
  * prefix and any deletion under it counts. Also returns true if the record of recent deletions does
  * not reach back to `since`. */
@@ -148,10 +149,10 @@ bool consul_resume_due_queries(struct node *n);
 
 /* ---- cache.c ---- */
 
-/* Builds the response to a catalog query, or reuses a cached one. Sets *zipped if the body is
+/* Builds the response to a catalog query, or reuses a cached one. Sets *gzipped if the body is
  * gzipped, which happens if the client accepts that and the size makes it worthwhile. */
 void consul_get_or_build_response(struct consul_query *q, const struct catalog *c,
-                                  struct http_answer *out, bool *zipped);
+                                  struct http_answer *out, bool *gzipped);
 void consul_cache_clear(struct node *n);
 
 /* ---- consul.c ---- */
@@ -178,8 +179,8 @@ struct consul_api {
 };
 
 /* Encodes the part of the catalog that the caller may read. `body` must be open. */
-void consul_encode_catalog(struct consul_query *q, const struct catalog *c, struct buf *body,
-                           struct http_answer *out);
+void consul_encode_catalog_response(struct consul_query *q, const struct catalog *c,
+                                    struct buf *body, struct http_answer *out);
 /* Reserves memory for a response that has grown to `bytes`; see call_reserve_response_memory. */
 enum err consul_reserve_memory(void *query, size_t bytes) MUST_CHECK;
 void consul_respond(struct call *call, const struct http_answer *a);
@@ -234,7 +235,7 @@ void consul_list_events(struct consul_query *q);
 void consul_prepared_query_set_acl_resources(struct consul_query *q);
 /* Handles every request on prepared queries except executing a query. */
 void consul_handle_prepared_query(struct consul_query *q);
-void consul_execute_prepared_query(struct consul_query *q, const struct catalog *here);
+void consul_execute_prepared_query(struct consul_query *q, const struct catalog *local);
 
 /* ---- sessions.c: the leader's cleanup after a session ends ---- */
 
@@ -254,7 +255,7 @@ void consul_session_checks_tick(struct node *n);
  * NULL. */
 const struct catalog_instance *consul_find_session_check(struct node *n,
                                                          const struct catalog_agent *a,
-                                                         struct span id, size_t *at,
+                                                         struct span id, size_t *check_index,
                                                          struct arena *arena);
 /* Returns the lease of some session of the node, or 0 if it has none. */
-int64_t consul_find_session_of_node(struct node *n, struct span agent);
+int64_t consul_find_session_lease_for_node(struct node *n, struct span agent);

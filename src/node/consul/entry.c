@@ -356,7 +356,7 @@ static void end_next_session(struct consul_query *q, const struct reply *reply)
     struct catalog_address ip;
     (void)reply;
     if (catalog_parse_address(q->entering->agent, &ip))
-        r.lease.id = consul_find_session_of_node(q->owner->node, q->entering->agent);
+        r.lease.id = consul_find_session_lease_for_node(q->owner->node, q->entering->agent);
     if (!r.lease.id || r.lease.id == q->entering->revoked) {
         remove_next(q->owner, ERR_OK);
     } else if (!may_write_node(q->owner)) {
@@ -474,8 +474,8 @@ void consul_handle_catalog_write(struct call *call)
         return;
     }
     q->entering = ARENA_NEW(&call->arena, struct consul_registration);
-    q->entering->agent = catalog_node_name_to_agent_key_part(c, q->call.name_space,
-                                                             q->call.entry->node, &call->arena);
+    q->entering->agent =
+        catalog_agent_key_from_node_name(c, q->call.name_space, q->call.entry->node, &call->arena);
     if (q->call.op == CONSUL_CATALOG_DEREGISTER) {
         deregister(call);
         return;

@@ -316,7 +316,7 @@ static void respond_with_outcome(struct consul_query *q, int64_t revision)
 static void ops_written(struct consul_query *q, const struct reply *reply)
 {
     struct node *n = q->owner->node;
-    consul_kv_omit_deleted_keys_in_result(&q->plan, n->machine.kv, &reply->txn, &n->turn);
+    consul_kv_drop_deleted_keys_from_result(&q->plan, n->machine.kv, &reply->txn, &n->turn);
     respond_with_outcome(q, reply->revision);
 }
 

@@ -62,7 +62,7 @@ static const struct catalog_regions *usable_regions(const struct consul_query *q
     return usable;
 }
 
-void consul_execute_prepared_query(struct consul_query *q, const struct catalog *here)
+void consul_execute_prepared_query(struct consul_query *q, const struct catalog *local)
 {
     struct node *n = q->owner->node;
     struct http_answer a;
@@ -79,7 +79,7 @@ void consul_execute_prepared_query(struct consul_query *q, const struct catalog 
                                             catalog_escape_name(found.service, &n->turn));
     arena_open(&scratch, &n->alloc);
     struct prepared_result r =
-        prepared_query_choose_region(&found, here, readable ? usable_regions(q) : NULL, &scratch);
+        prepared_query_choose_region(&found, local, readable ? usable_regions(q) : NULL, &scratch);
     arena_close(&scratch);
     n->metrics.consul_queries++;
     if (r.skipped && !r.service) {
@@ -95,7 +95,7 @@ void consul_execute_prepared_query(struct consul_query *q, const struct catalog 
     if (r.region)
         q->call.datacenter = arena_copy(&q->owner->arena, r.region->name);
     buf_open(&body, &n->alloc);
-    consul_encode_catalog(q, r.region ? r.region->catalog : here, &body, &a);
+    consul_encode_catalog_response(q, r.region ? r.region->catalog : local, &body, &a);
     q->call.query = NULL;
     consul_add_meta_headers(q, (uint64_t)kv_revision(n->machine.kv), &a);
     consul_respond(q->owner, &a);

@@ -200,11 +200,12 @@ void consul_session_checks_on_applied(struct node *n, const struct machine_done 
  * control over the node's sessions. */
 const struct catalog_instance *consul_find_session_check(struct node *n,
                                                          const struct catalog_agent *a,
-                                                         struct span id, size_t *at,
+                                                         struct span id, size_t *check_index,
                                                          struct arena *arena)
 {
     const struct catalog_instance *i =
-        a ? catalog_find_instance_by_check_id(registry_catalog(n), a, id, at, arena) : NULL;
+        a ? catalog_find_instance_by_check_id(registry_catalog(n), a, id, check_index, arena)
+          : NULL;
     return i && i->service && span_is(id, CONSUL_HOST_CHECK) ? NULL : i;
 }
 
@@ -228,7 +229,7 @@ static bool has_failed(struct node *n, const struct session_check *c)
     return catalog_get_check_status(i, at) == CATALOG_CRITICAL;
 }
 
-int64_t consul_find_session_of_node(struct node *n, struct span agent)
+int64_t consul_find_session_lease_for_node(struct node *n, struct span agent)
 {
     while (index_of(n)->cursor.len)
         rebuild_step(n);

@@ -144,7 +144,7 @@ static void clear_deletions(struct node *n)
     }
 }
 
-void consul_reset_change_history(struct node *n)
+void consul_clear_recent_key_changes(struct node *n)
 {
     struct consul_blocking_queries *w = waits_of(n);
     clear_deletions(n);
@@ -249,7 +249,7 @@ void consul_blocking_queries_on_applied(struct node *n, const struct machine_don
 void consul_wake_all_queries(struct node *n)
 {
     struct consul_blocking_queries *w = waits_of(n);
-    consul_reset_change_history(n);
+    consul_clear_recent_key_changes(n);
     for (size_t i = 0; i < w->topics.cap; i++) {
         struct consul_topic *t = w->topics.slots[i].value;
         for (struct consul_query *q = t ? t->first : NULL; q; q = q->next)

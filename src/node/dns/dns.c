@@ -41,7 +41,7 @@ void dns_server_count_response(struct dns_server *d, const struct dns_zone_outco
 }
 
 size_t dns_server_answer(struct dns_server *d, const struct dns_client *client, struct span message,
-                         uint8_t *room, size_t most)
+                         uint8_t *out, size_t out_size)
 {
     struct node *n = d->node;
     bool udp = client->udp != NULL;
@@ -67,17 +67,17 @@ size_t dns_server_answer(struct dns_server *d, const struct dns_client *client, 
         .closed = (asks && !has_user(n)) || (has_state && exceeds_rate_limit(n)),
         .recursion = d->n_recursors && networks_contain(&d->recursion_allowed, client->from)
     };
-    size_t len = dns_zone_answer_query(d->zone, &view, message, udp, room, most, &asked);
+    size_t len = dns_zone_answer_query(d->zone, &view, message, udp, out, out_size, &asked);
     if (!len)
         return 0;
     n->metrics.consul_queries += asked.query;
     n->metrics.consul_query_failovers += asked.failed_over;
     if (asked.forward.name_len) {
         n->metrics.dns_forwarded++;
-        if (dns_forward_start(d, client, message, room, &asked.forward))
+        if (dns_forward_start(d, client, message, out, &asked.forward))
             return 0;
         n->metrics.dns_forward_failures++;
-        len = dns_zone_merge_recursor_reply(&d->settings, message, SPAN_NONE, udp, room, most,
+        len = dns_zone_merge_recursor_reply(&d->settings, message, SPAN_NONE, udp, out, out_size,
                                             &asked);
     }
     dns_server_count_response(d, &asked);

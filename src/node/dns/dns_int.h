@@ -69,9 +69,9 @@ struct dns_server {
     uint8_t room[2 + DNS_TCP_BYTES]; /* a TCP response with its length prefix */
 };
 
-/* Writes the response to `room` and returns its length, or 0 if there is none to send now. */
+/* Writes the response to `out` and returns its length, or 0 if there is none to send now. */
 size_t dns_server_answer(struct dns_server *d, const struct dns_client *client, struct span message,
-                         uint8_t *room, size_t most);
+                         uint8_t *out, size_t out_size);
 void dns_server_count_response(struct dns_server *d, const struct dns_zone_outcome *outcome);
 /* True if the address may send queries. Counts the query as dropped otherwise. */
 bool dns_server_is_client_allowed(struct dns_server *d, const uint8_t address[16]);
@@ -84,7 +84,7 @@ void dns_tcp_close_all(struct dns_server *d);
 /* Sends the response to a forwarded query on TCP connection `s`, and then handles the connection's
  * next queries. The `len` bytes of the response must be at offset 2 of the server's buffer `room`,
  * which leaves space for the length prefix. May close the connection. */
-void dns_tcp_respond_and_resume(struct dns_stream *s, size_t len);
+void dns_tcp_send_forwarded_response(struct dns_stream *s, size_t len);
 
 /* forward.c */
 /* Parses --dns-recursors. Returns false if it is invalid. */

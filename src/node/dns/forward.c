@@ -88,7 +88,7 @@ static void respond(struct dns_server *d, const struct dns_waiter *w, struct spa
     if (w->udp)
         d->node->metrics.dns_unsent += !udp_send_to(w->udp, &w->sender, span_of(room, len));
     else if (w->stream)
-        dns_tcp_respond_and_resume(w->stream, len);
+        dns_tcp_send_forwarded_response(w->stream, len);
 }
 
 /* Sends `reply` to all clients that wait for this upstream query, or SERVFAIL if it is empty, and

@@ -136,7 +136,7 @@ static void on_loaded(struct job *job)
 
 static uint64_t version_of(const struct params *p)
 {
-    return geoip_file_version(p->geo_map) ^ geoip_file_version(p->geo_database);
+    return geoip_file_change_stamp(p->geo_map) ^ geoip_file_change_stamp(p->geo_database);
 }
 
 /* A file is read only after it has been unchanged for a second, to avoid reading it in the middle

@@ -109,7 +109,7 @@ static void on_stream(void *context, int fd, int events)
     settle(s, good && answer_queries(s) && !(events & LOOP_BROKEN));
 }
 
-void dns_tcp_respond_and_resume(struct dns_stream *s, size_t len)
+void dns_tcp_send_forwarded_response(struct dns_stream *s, size_t len)
 {
     s->waiter = NULL;
     settle(s, respond(s, len) && answer_queries(s));

@@ -255,7 +255,7 @@ static void ask_members(struct survey *s)
 
 /* ---- responding ---- */
 
-static bool may_read(struct survey *s, enum keys_name prefix)
+static bool may_read(struct survey *s, enum keys_prefix_id prefix)
 {
     return call_is_item_allowed(
         &s->request,
@@ -450,7 +450,7 @@ void doctor_handle_rest(struct call *call)
 
 static void on_tick(struct node *n)
 {
-    doctor_sample_counters_and_check_certs(n, &n->state.doctor->history);
+    doctor_sample_metrics_and_check_certs(n, &n->state.doctor->history);
 }
 
 static bool open_subsystem(struct node *n)

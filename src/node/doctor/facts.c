@@ -34,7 +34,7 @@ static void set_certificates(const struct gauges *g, struct peer_facts *f)
 }
 
 void doctor_collect_facts(struct node *n, const struct facts_history *h, struct peer_facts *out,
-                          struct peer_tls_fault *fault)
+                          struct peer_tls_fault *tls_error)
 {
     struct facts_counters now = read_counters(n);
     uint64_t syncs = now.syncs - h->older.syncs;
@@ -69,8 +69,8 @@ void doctor_collect_facts(struct node *n, const struct facts_history *h, struct 
     if (syncs >= SYNCS_MIN)
         out->sync_ms = (uint64_t)((now.sync_seconds - h->older.sync_seconds) * 1000) / syncs;
     set_certificates(&g, out);
-    *fault = (struct peer_tls_fault){ .reload = g.tls_reload_failing != 0,
-                                      .renewal = g.certificate_renewal_failing != 0 };
+    *tls_error = (struct peer_tls_fault){ .reload = g.tls_reload_failing != 0,
+                                          .renewal = g.certificate_renewal_failing != 0 };
 }
 
 const struct doctor_sink *doctor_list_sinks(struct node *n, struct arena *arena, size_t *count)
@@ -117,7 +117,7 @@ static void warn_of_expiry(struct node *n, struct facts_history *h)
     }
 }
 
-void doctor_sample_counters_and_check_certs(struct node *n, struct facts_history *h)
+void doctor_sample_metrics_and_check_certs(struct node *n, struct facts_history *h)
 {
     if (++h->ticks % SAMPLE_TICKS == 0) {
         h->older = h->newer;

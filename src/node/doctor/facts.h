@@ -19,9 +19,9 @@ struct facts_history {
 };
 
 /* Samples the counters, and logs certificates that are about to expire. Call it every second. */
-void doctor_sample_counters_and_check_certs(struct node *n, struct facts_history *h);
+void doctor_sample_metrics_and_check_certs(struct node *n, struct facts_history *h);
 void doctor_collect_facts(struct node *n, const struct facts_history *h, struct peer_facts *out,
-                          struct peer_tls_fault *fault);
+                          struct peer_tls_fault *tls_error);
 const struct doctor_sink *doctor_list_sinks(struct node *n, struct arena *arena, size_t *count);
 /* Returns the lifetime of the peer certificate if the member renews it by itself, or else 0. */
 int64_t doctor_managed_cert_ttl_s(const struct node *n);

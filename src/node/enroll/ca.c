@@ -122,9 +122,9 @@ static bool verify_record(struct node *n, struct span name, struct span value, s
     return good;
 }
 
-void enroll_verify_ca_key(struct node *n, struct secrets_verify_counts *tally)
+void enroll_verify_ca_key(struct node *n, struct secrets_verify_counts *counts)
 {
-    secrets_verify_records_under_prefix(n, keys_prefix(KEYS_CLUSTER_CA), verify_record, tally);
+    secrets_verify_records_under_prefix(n, keys_prefix(KEYS_CLUSTER_CA), verify_record, counts);
 }
 
 bool enroll_ca_key_is_lost(struct node *n)
@@ -296,7 +296,7 @@ static char *list_known_hosts(struct node *n, struct arena *arena)
     for (size_t i = 0; i < admissions.n; i++)
         if (enroll_read_admitted_member(n, admissions.items[i], &a))
             enroll_append_hosts_from_addresses(
-                enroll_get_peer_address_from_admission(admissions.items[i]), arena, &b);
+                enroll_get_admitted_peer_address(admissions.items[i]), arena, &b);
     for (size_t i = 0; t && i < t->n_regions; i++)
         for (size_t j = 0; j < t->regions[i].n_urls; j++)
             enroll_append_hosts_from_addresses(t->regions[i].urls[j], arena, &b);
@@ -374,7 +374,7 @@ static enum err prepare_ca(struct enroll_call *c, struct new_ca *out)
                              "keys of 2048 bits or more, or P-256, P-384 or P-521, and signatures "
                              "with SHA-256 or stronger",
                              why);
-    if (x509_chain_has_pathlen_zero_and_no_root(ca))
+    if (x509_is_pathlen_zero_intermediate(ca))
         return enroll_refuse(c, ERR_BAD_REQUEST,
                              "this intermediate CA has pathlen:0, so it cannot be rotated without "
                              "its root; append its issuers' certificates, up to the root, to the "
@@ -481,7 +481,7 @@ static enum err link_to_former_ca(struct enroll_call *c, const struct enroll_ca 
         why = try_ca(ca, fresh->key, "localhost", &c->arena);
     if (!why)
         return ERR_OK;
-    if (x509_chain_has_pathlen_zero_and_no_root(ca->previous))
+    if (x509_is_pathlen_zero_intermediate(ca->previous))
         return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
                              "the present CA cannot sign another CA, and was given without its "
                              "root. First rotate to the present CA, with its issuers' certificates "

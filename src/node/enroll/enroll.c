@@ -11,7 +11,7 @@ int64_t enroll_now_s(const struct node *n)
     return loop_wall_ms(n->loop) / 1000;
 }
 
-struct span enroll_build_store_key(struct node *n, enum keys_name prefix, struct span name)
+struct span enroll_build_store_key(struct node *n, enum keys_prefix_id prefix, struct span name)
 {
     return ARENA_JOIN(&n->turn, keys_prefix(prefix), name);
 }
@@ -29,7 +29,7 @@ int64_t enroll_member_cert_expiry_s(struct node *n, uint64_t member)
     return v && enroll_decode_certificate(kv_value(v), &reported) ? reported.until_s : 0;
 }
 
-struct kv_range_result enroll_list_records(struct node *n, enum keys_name prefix)
+struct kv_range_result enroll_list_records(struct node *n, enum keys_prefix_id prefix)
 {
     struct kv_range range = { .key = keys_prefix(prefix), .range_end = keys_prefix_end(prefix) };
     struct kv_range_result found;
@@ -97,7 +97,7 @@ static void on_end(struct node *n)
         reconfigure_cancel_callback(s->change);
     s->change = NULL;
     if (s->regions.task)
-        region_admin_task_cancel_without_callback(n, s->regions.task);
+        region_admin_task_cancel_callback(n, s->regions.task);
     s->regions.task = NULL;
 }
 

@@ -74,9 +74,9 @@ struct enroll_call {
 /* ---- enroll.c ---- */
 
 int64_t enroll_now_s(const struct node *n);
-struct span enroll_build_store_key(struct node *n, enum keys_name prefix, struct span name);
+struct span enroll_build_store_key(struct node *n, enum keys_prefix_id prefix, struct span name);
 struct span enroll_member_store_key(struct node *n, uint64_t id);
-struct kv_range_result enroll_list_records(struct node *n, enum keys_name prefix);
+struct kv_range_result enroll_list_records(struct node *n, enum keys_prefix_id prefix);
 /* The path of a file in --managed-tls-dir. */
 const char *enroll_tls_file_path(struct node *n, const char *file);
 /* Reads a file. The result is empty if it cannot be read. */
@@ -131,7 +131,7 @@ enum err enroll_verify_token(struct enroll_call *c, struct enroll_stored_token *
  * Returns false if v is NULL, damaged or expired. */
 bool enroll_read_admitted_member(const struct node *n, const struct kv_version *v,
                                  struct enroll_admission *out);
-struct span enroll_get_peer_address_from_admission(const struct kv_version *admission);
+struct span enroll_get_admitted_peer_address(const struct kv_version *admission);
 enum err enroll_handle_join(struct enroll_call *c);
 /* Called when a new server at `peer_url` asks to join. The callback type member_admission describes
  * the result. */

@@ -14,7 +14,7 @@ bool enroll_read_admitted_member(const struct node *n, const struct kv_version *
            out->cluster == n->header.cluster_id;
 }
 
-struct span enroll_get_peer_address_from_admission(const struct kv_version *admission)
+struct span enroll_get_admitted_peer_address(const struct kv_version *admission)
 {
     return span_from(kv_key(admission), keys_prefix(KEYS_CLUSTER_JOIN).len);
 }
@@ -170,10 +170,10 @@ static enum err write_seal(struct enroll_call *c)
     uint8_t *key = arena_alloc(&c->arena, CIPHER_KEY);
     char *digits = arena_zero(&c->arena, 2 * CIPHER_KEY + 1);
     if (c->args->own_seal) {
-        jsonw_put_text(&c->w, "seal", seal_encode_join_info(c->node));
+        jsonw_put_text(&c->w, "seal", seal_encode_info_for_joining_member(c->node));
         return ERR_OK;
     }
-    enum seal_source source = seal_get_source_and_copy_file_key(c->node, key);
+    enum seal_source source = seal_export_key_for_join(c->node, key);
     if (source == SEAL_SOURCE_SHARES)
         return ERR_OK;
     if (source != SEAL_SOURCE_FILE)
@@ -387,7 +387,7 @@ const char *enroll_admit_member(struct node *n, struct span peer_url)
         if (m->id != a.replaces && has_address(m, peer_url))
             return NULL;
     bool removes = a.replaces && cluster_find_member(n, a.replaces);
-    bool leads = replica_is_established_leader(n);
+    bool leads = replica_is_caught_up_leader(n);
     r.type = removes ? REQUEST_MEMBER_REMOVE : REQUEST_MEMBER_ADD;
     r.member.id = removes ? a.replaces : 0;
     r.member.name = a.name;

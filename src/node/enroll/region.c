@@ -104,7 +104,7 @@ bool enroll_is_region_add_pending(const struct node *n, struct span peer)
 {
     const struct region_table *t = regions_current_table(n->machine.regions);
     const struct region_table *next = regions_proposed_table(n->machine.regions);
-    if (!t || !next || !regions_get_mask_of_missing_table_acks(n->machine.regions))
+    if (!t || !next || !regions_pending_table_ack_mask(n->machine.regions))
         return false;
     for (const struct region_info *x = next->regions; x < next->regions + next->n_regions; x++)
         if (lists_address(x, peer) && region_find_index_by_name(t, x->name) < 0)
@@ -130,7 +130,7 @@ static void end_admission(struct node *n, const struct kv_version *v, bool added
     slog(added ? SLOG_INFO : SLOG_ERROR,
          added ? "added a region that joined with a token"
                : "a region that joined with a token is not added, because its name is taken",
-         "peer=%s", slog_quote(arena_text(&n->turn, enroll_get_peer_address_from_admission(v))));
+         "peer=%s", slog_quote(arena_text(&n->turn, enroll_get_admitted_peer_address(v))));
 }
 
 static void advance_admission(struct node *n, const struct kv_version *v,
@@ -139,7 +139,7 @@ static void advance_admission(struct node *n, const struct kv_version *v,
     const struct region_table *t = regions_current_table(n->machine.regions);
     const struct region_table *next = regions_proposed_table(n->machine.regions);
     const struct region_changes *s = &n->state.enroll->regions;
-    struct span peer = enroll_get_peer_address_from_admission(v);
+    struct span peer = enroll_get_admitted_peer_address(v);
     int at = t ? region_find_index_by_name(t, a->region) : -1;
     if (at >= 0) {
         end_admission(n, v, lists_address(&t->regions[at], peer));
@@ -149,7 +149,7 @@ static void advance_admission(struct node *n, const struct kv_version *v,
     if (s->task || loop_now_ms(n->loop) < s->retry_ms)
         return;
     if (next && region_find_index_by_name(next, a->region) >= 0 &&
-        regions_get_mask_of_missing_table_acks(n->machine.regions))
+        regions_pending_table_ack_mask(n->machine.regions))
         start_change(n, (struct region_change){ REGION_CHANGE_WITHDRAW, .name = a->region });
     else if (answers && !t)
         start_change(n, (struct region_change){ REGION_CHANGE_FOUND, .name = a->founder });
@@ -166,7 +166,7 @@ static void abandon_admission(struct node *n, const struct kv_version *v,
 {
     const struct region_table *t = regions_current_table(n->machine.regions);
     const struct region_changes *s = &n->state.enroll->regions;
-    struct span peer = enroll_get_peer_address_from_admission(v);
+    struct span peer = enroll_get_admitted_peer_address(v);
     int at = t ? region_find_index_by_name(t, a->region) : -1;
     if (s->task) {
         if (s->adds && span_is(a->region, s->name))
@@ -236,8 +236,7 @@ static void update_addresses(struct node *n, const struct region_table *t)
 void enroll_reconcile_regions(struct node *n)
 {
     const struct region_changes *s = &n->state.enroll->regions;
-    if (!replica_is_established_leader(n) ||
-        !kv_get(n->machine.kv, keys_prefix(KEYS_CLUSTER_CA), 0))
+    if (!replica_is_caught_up_leader(n) || !kv_get(n->machine.kv, keys_prefix(KEYS_CLUSTER_CA), 0))
         return;
     add_admitted_regions(n);
     const struct region_table *t = regions_current_table(n->machine.regions);

@@ -106,7 +106,7 @@ enum err enroll_list_tokens(struct enroll_call *c)
             continue;
         jsonw_object(&c->w);
         jsonw_put_text(&c->w, "name", a.name);
-        jsonw_put_text(&c->w, "peer", enroll_get_peer_address_from_admission(found.items[i]));
+        jsonw_put_text(&c->w, "peer", enroll_get_admitted_peer_address(found.items[i]));
         jsonw_put_text_if_set(&c->w, "region", a.region);
         jsonw_put_text(&c->w, "token_id", a.token_id);
         jsonw_put_time(&c->w, "expires_at", a.until_s * 1000);

@@ -35,8 +35,8 @@ static bool may_read(void *context, struct span ns, struct span service)
     return registry_authorize_read(&q->request, ns, service);
 }
 
-bool eureka_instance_author_may_register_service(struct node *n, const struct catalog_instance *i,
-                                                 struct span service)
+bool eureka_instance_owner_may_register(struct node *n, const struct catalog_instance *i,
+                                        struct span service)
 {
     struct span author = kv_author(n->machine.kv, i->record);
     struct span key = catalog_build_key(CATALOG_SERVICES, SPAN(CATALOG_NS), service, i->agent->text,
@@ -47,8 +47,8 @@ bool eureka_instance_author_may_register_service(struct node *n, const struct ca
 
 static bool may_join(void *context, const struct catalog_instance *i, struct span service)
 {
-    return eureka_instance_author_may_register_service(
-        ((struct eureka_query *)context)->owner->node, i, service);
+    return eureka_instance_owner_may_register(((struct eureka_query *)context)->owner->node, i,
+                                              service);
 }
 
 static bool charge(void *context, size_t bytes)
@@ -128,7 +128,7 @@ static void read_list(struct eureka_query *q, const struct catalog *c)
                                          : (int64_t)list_revision(n, c)),
                           delta ? (uint64_t)view.since : 0 };
     struct buf question;
-    state[1] ^= catalog_uncommitted_blocking_query_index(c, SPAN(CATALOG_NS), SPAN_NONE) << 16;
+    state[1] ^= catalog_provisional_blocking_index(c, SPAN(CATALOG_NS), SPAN_NONE) << 16;
     buf_open(&question, &n->alloc);
     write_cache_key(q, &question);
     struct response_cache_entry *s =

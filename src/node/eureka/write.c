@@ -149,7 +149,7 @@ static bool owns_vip(struct node *n, const struct catalog_service *s, struct spa
         const struct catalog_instance *i = s->instances.items[k];
         if (!i->record || span_equal(kv_author(n->machine.kv, i->record), refused))
             continue;
-        if (eureka_instance_author_may_register_service(n, i, escaped))
+        if (eureka_instance_owner_may_register(n, i, escaped))
             owns = eureka_instance_has_vip(i, vip, scratch);
         else
             refused = kv_author(n->machine.kv, i->record);
@@ -273,8 +273,8 @@ static void renew(struct eureka_query *q, const struct catalog_instance *i)
     enum eureka_status status;
     if (eureka_get_effective_status(i, &q->owner->arena, &status) && status == EUREKA_UNKNOWN)
         eureka_refuse(q, ERR_INSTANCE_NOT_FOUND, "its status is UNKNOWN: register it again");
-    else if (!eureka_stored_registration_is_up_to_date(&q->record, q->call.dirty_ms,
-                                                       &q->owner->arena, &ask.check_id))
+    else if (!eureka_registration_is_up_to_date(&q->record, q->call.dirty_ms, &q->owner->arena,
+                                                &ask.check_id))
         eureka_refuse(q, ERR_INSTANCE_NOT_FOUND, "the client has changed it: register it again");
     else if (ask.check_id.len)
         registry_write(q->owner, &ask, finish);

@@ -39,7 +39,7 @@ static void add_note(struct can_i_evaluation *x, const char *note)
     x->result.reason = arena_format(x->arena, "%s%s", x->result.reason, note);
 }
 
-static bool puts_below(const struct request *r, enum keys_name prefix)
+static bool puts_below(const struct request *r, enum keys_prefix_id prefix)
 {
     return r->type == REQUEST_PUT && span_starts(r->put.key, keys_prefix(prefix));
 }
@@ -66,7 +66,7 @@ static void check_raw(struct can_i_evaluation *x, struct request r, struct arena
         return;
     }
     struct span key = x->query->kind == CAN_I_KEY ? x->query->resource : x->action.key;
-    bool named = guard_find_one_forbidding_raw_kv_write(x->caller, kv, key, scratch, &name);
+    bool named = guard_forbids_raw_write(x->caller, kv, key, scratch, &name);
     refuse(x, ERR_GUARD_RAW, named ? &name : NULL, "it has refuse_raw");
     if (!user.permits)
         x->result.remedy =
@@ -97,7 +97,8 @@ static void check_approval(struct can_i_evaluation *x)
     struct config_callbacks user = *config_make_user_callbacks(x->node, x->query->user, x->arena);
     const struct kv *kv = x->node->machine.kv;
     bool drafts = draft_caller_is_valid_approver_for_key(&user, kv, x->action.key, x->arena);
-    enum wave_approval waves = rollout_get_approval_permission(&user, kv, x->action.key, x->arena);
+    enum wave_approval waves =
+        rollout_get_wave_approval_permission(&user, kv, x->action.key, x->arena);
     if (drafts && waves == WAVES_REFUSED)
         add_note(x, ", for drafts, but not for the waves of the rollout that a guard requires");
     if (!drafts && waves == WAVES_ALLOWED)

@@ -27,7 +27,7 @@ static bool may_keep_house(const struct node *n)
 
 static void tick(struct node *n)
 {
-    heartbeat_request_ages_from_members(n);
+    heartbeat_request_last_seen_from_peers(n);
     registry_resync_blocking_query_indexes(n);
     if (may_keep_house(n))
         registry_run_housekeeping(n);

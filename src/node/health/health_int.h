@@ -47,7 +47,7 @@ void heartbeat_open(struct node *n);
 void heartbeat_close(struct node *n);
 void heartbeat_reset_history(struct node *n); /* called when the catalog is rebuilt */
 bool heartbeat_expire_overdue_ttl_checks(struct node *n);
-void heartbeat_request_ages_from_members(struct node *n);
+void heartbeat_request_last_seen_from_peers(struct node *n);
 bool heartbeat_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 /* Handles the result of probing the port of an instance whose TTL has expired. t is NULL if
  * the check no longer exists. */
@@ -60,11 +60,12 @@ enum { PROBES_MAX = 1000 }; /* concurrent probes */
 
 struct probe;
 struct tls_context;
-/* Starts the check at index `at` of an instance. With port_only, only tests whether the instance's
- * port accepts connections. probers_on_result receives the outcome, possibly before this returns.
- * Must not be called while PROBES_MAX probes are running. Returns false, with no outcome, while the
- * first DNS lookup of the target's host name is running; port_only needs no lookup. */
-bool probe_begin(struct node *n, const struct catalog_instance *i, size_t at, bool port_only);
+/* Starts the check at index `check_index` of an instance. With port_only, only tests whether the
+ * instance's port accepts connections. probers_on_result receives the outcome, possibly before this
+ * returns. Must not be called while PROBES_MAX probes are running. Returns false, with no outcome,
+ * while the first DNS lookup of the target's host name is running; port_only needs no lookup. */
+bool probe_begin(struct node *n, const struct catalog_instance *i, size_t check_index,
+                 bool port_only);
 void probe_cancel_all(struct node *n);
 void probe_close_tls(struct node *n);
 

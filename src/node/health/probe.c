@@ -333,7 +333,7 @@ static bool start(struct probe *p, const struct catalog_instance *i)
     return true;
 }
 
-bool probe_begin(struct node *n, const struct catalog_instance *i, size_t at, bool look)
+bool probe_begin(struct node *n, const struct catalog_instance *i, size_t check_index, bool look)
 {
     struct health_checks *d = n->state.health;
     CHECK(d->n_probes < PROBES_MAX);
@@ -341,15 +341,15 @@ bool probe_begin(struct node *n, const struct catalog_instance *i, size_t at, bo
         return false;
     struct catalog_record r;
     catalog_read_instance_record(i, &n->turn, &r);
-    uint64_t hash = hash_bytes(r.checks[at].id, hash_bytes(kv_key(i->record), 0));
+    uint64_t hash = hash_bytes(r.checks[check_index].id, hash_bytes(kv_key(i->record), 0));
     struct probe *running = look ? NULL : map_get(&d->probes_by_check, hash);
-    if (running && follow_registration(running) && running->found.at == at)
+    if (running && follow_registration(running) && running->found.at == check_index)
         return true;
     struct probe *p = mem_zero(&n->alloc, sizeof(*p));
     arena_open_small(&p->arena, &n->alloc);
     p->node = n;
     p->found = (struct catalog_probe_report){ .key = arena_copy(&p->arena, kv_key(i->record)),
-                                              .at = at,
+                                              .at = check_index,
                                               .look = look,
                                               .revision = catalog_instance_mod_revision(i) };
     p->next = d->probes;
@@ -360,9 +360,9 @@ bool probe_begin(struct node *n, const struct catalog_instance *i, size_t at, bo
     p->check_hash = hash;
     if (!look)
         map_set(&d->probes_by_check, hash, p);
-    int64_t timeout = look                      ? PROBE_PORT_TIMEOUT_MS
-                      : r.checks[at].timeout_ms ? r.checks[at].timeout_ms
-                                                : PROBE_TIMEOUT_MS;
+    int64_t timeout = look                               ? PROBE_PORT_TIMEOUT_MS
+                      : r.checks[check_index].timeout_ms ? r.checks[check_index].timeout_ms
+                                                         : PROBE_TIMEOUT_MS;
     p->timer = (struct loop_timer){ .callback = on_timeout, .context = p };
     p->lookup = (struct loop_timer){ .callback = dial_redirect, .context = p };
     loop_timer_set(n->loop, &p->timer,

@@ -108,8 +108,8 @@ static bool may_probe_home(const struct probe_owner *o)
            (o->trusts_home || !catalog_is_special_purpose_ip(&o->home));
 }
 
-bool probe_match_instance_address(const struct probe_owner *o, struct span name,
-                                  struct catalog_address *a)
+bool probe_target_belongs_to_instance(const struct probe_owner *o, struct span name,
+                                      struct catalog_address *a)
 {
     /* A loopback target stands for the instance's own host. If the target is a host name that
      * resolved to loopback, accept it only for an instance on this member's host. The name was
@@ -153,7 +153,7 @@ static const char *find_check_address(struct probe *p, struct catalog_address *a
     if (catalog_parse_address(name, a))
         name = means_this_host(a) ? o->home_name : SPAN_NONE;
     const char *why = name.len ? look_up(p, name, a) : NULL;
-    if (why || probe_match_instance_address(o, name, a))
+    if (why || probe_target_belongs_to_instance(o, name, a))
         return why;
     if (!allowed->n)
         return "this address is not known to belong to the instance; add it to probe-allow";

@@ -47,7 +47,7 @@ TEST(probe_asks_the_instance_alone)
                                      .is_local = local };
         struct catalog_address a = address(table[i].address);
         char text[CATALOG_ADDRESS_TEXT];
-        bool own = probe_match_instance_address(&owner, span_text(table[i].name), &a);
+        bool own = probe_target_belongs_to_instance(&owner, span_text(table[i].name), &a);
         EXPECT(own == (table[i].asked[0] != 0));
         EXPECT(!own || span_is(span_of(text, catalog_format_address(&a, text)), table[i].asked));
     }

@@ -63,8 +63,8 @@ const char *probe_resolve_target(struct probe *p);
  * `name` is the host name that resolved to `*a`, or empty if the check gave an IP address. An
  * address such as 127.0.0.1 stands for the instance's host, so `*a` is then replaced with that
  * host's address. */
-bool probe_match_instance_address(const struct probe_owner *owner, struct span name,
-                                  struct catalog_address *a);
+bool probe_target_belongs_to_instance(const struct probe_owner *owner, struct span name,
+                                      struct catalog_address *a);
 
 /* Starts the check's script. Returns NULL, or the reason why it cannot run. */
 const char *probe_start_script(struct probe *p, const struct catalog_instance *i);

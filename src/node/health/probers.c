@@ -36,7 +36,7 @@ static bool is_shared(const struct node *n)
 
 static bool is_ready_leader(const struct node *n)
 {
-    return replica_is_leader(n) && replica_is_established_leader(n) && registry_catalog(n);
+    return replica_is_leader(n) && replica_is_caught_up_leader(n) && registry_catalog(n);
 }
 
 /* ---- running probes ---- */
@@ -137,11 +137,11 @@ static uint64_t second_opinion(struct node *n, uint64_t from, const struct catal
         return 0;
     if (c->held == CATALOG_UNCONFIRMED && catalog_is_prober(d->catalog, c->second))
         return c->second;
-    if (catalog_admit_unconfirmed_probe_failure(d->guard, i, registry_clock_ms(n),
-                                                loop_wall_ms(n->loop)))
+    if (catalog_mass_failure_guard_allow_failure(d->guard, i, registry_clock_ms(n),
+                                                 loop_wall_ms(n->loop)))
         return 0;
     n->metrics.probes_unconfirmed++;
-    return catalog_pick_member_to_confirm_timeout(d->catalog, i, from);
+    return catalog_pick_second_prober(d->catalog, i, from);
 }
 
 static void record_result(struct node *n, uint64_t from, const struct catalog_probe_report *f)
@@ -165,7 +165,7 @@ static void record_result(struct node *n, uint64_t from, const struct catalog_pr
                                           .status = f->status,
                                           .output = f->output,
                                           .second = second_opinion(n, from, i, check, f),
-                                          .damps = catalog_may_delay_flapping_recovery(i),
+                                          .damps = catalog_may_dampen_flapping_instance(i),
                                           .assignment = SPAN(CATALOG_PROBERS),
                                           .assigned = p->revision };
     enum err e = catalog_build_probe_result_txn(&x, &found, &t);
@@ -212,7 +212,7 @@ void probers_on_result(struct node *n, struct catalog_probe_report *f)
     bool outdated = catalog_instance_mod_revision(i) != f->revision;
     if (!outdated && registry_on_probe_result(n, i, f))
         return;
-    bool needed = outdated || catalog_must_store_probe_result(i, f->at, f->status);
+    bool needed = outdated || catalog_probe_result_changes_state(i, f->at, f->status);
     if (needed && t && t->active && !i->hidden)
         catalog_retry_probe(d->catalog, t);
     if (outdated || !(needed || catalog_should_store_check_output(d->catalog, i, f->at, f->output)))
@@ -321,7 +321,7 @@ static bool is_vacated(struct node *n, const struct catalog_address *a)
     struct catalog_member m;
     struct catalog_address other;
     for (size_t i = 0; i < replica_cluster(n)->n; i++)
-        if (registry_get_catalog_node_of_member(n, i, &n->turn, &m) &&
+        if (registry_member_to_catalog_node(n, i, &n->turn, &m) &&
             catalog_parse_address(m.address, &other) && other.host == a->host &&
             memcmp(other.bytes, a->bytes, sizeof(a->bytes)) == 0)
             return false;
@@ -342,7 +342,7 @@ static struct catalog_address address_of(struct node *n, size_t i)
     for (size_t k = 0; k < p->n; k++)
         if (p->items[k].id == replica_cluster(n)->members[i].id)
             was = p->items[k].address;
-    if (!registry_get_catalog_node_of_member(n, i, &n->turn, &m) ||
+    if (!registry_member_to_catalog_node(n, i, &n->turn, &m) ||
         !catalog_parse_address(m.address, &now))
         return was;
     if (was.host == CATALOG_HOST_NAME || !is_vacated(n, &was))

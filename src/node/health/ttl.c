@@ -236,8 +236,8 @@ static bool may_expire_now(struct node *n, const struct catalog_check_timer *t)
     const struct catalog_instance *i = t->instance;
     bool alone = i->service && i->service->instances.n == 1;
     return receiver_is_reachable(n, t) &&
-           (alone || catalog_admit_unconfirmed_probe_failure(d->guard, i, registry_clock_ms(n),
-                                                             loop_wall_ms(n->loop)));
+           (alone || catalog_mass_failure_guard_allow_failure(d->guard, i, registry_clock_ms(n),
+                                                              loop_wall_ms(n->loop)));
 }
 
 /* Returns how long the check's expiry has been postponed, or 0 if it is not postponed. The start
@@ -380,7 +380,7 @@ static bool run_as_leader(struct node *n)
         if (!all_answered(n) && registry_clock_ms(n) - h->since_ms < HEARTBEAT_COLLECT_MS)
             /* Keep waiting. This runs again when a member replies, or at the next tick. */
             return false;
-        catalog_set_assumed_last_heartbeat(n->state.health->catalog, h->known_ms);
+        catalog_set_default_last_heartbeat_time(n->state.health->catalog, h->known_ms);
         h->phase = HEARTBEAT_EXPIRING;
     }
     return handle_all_overdue(n);
@@ -393,14 +393,14 @@ bool heartbeat_expire_overdue_ttl_checks(struct node *n)
     bool more = send_ages_page(n);
     if (registry_is_partitioned(n))
         probe_overdue_ports(n);
-    if (!replica_is_leader(n) || !replica_is_established_leader(n) || !registry_catalog(n)) {
+    if (!replica_is_leader(n) || !replica_is_caught_up_leader(n) || !registry_catalog(n)) {
         h->phase = HEARTBEAT_IDLE;
         return more;
     }
     return run_as_leader(n) || more;
 }
 
-void heartbeat_request_ages_from_members(struct node *n)
+void heartbeat_request_last_seen_from_peers(struct node *n)
 {
     registry_advance_clock(n);
     note_connected_members(n);

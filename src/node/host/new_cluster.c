@@ -19,7 +19,7 @@ static uint64_t id_of(struct span token, struct span text)
     return id ? id : 1;
 }
 
-uint64_t new_cluster_id_from_sole_member(uint64_t member)
+uint64_t new_cluster_id_for_single_member(uint64_t member)
 {
     return id_of(span_of(&member, sizeof(member)), SPAN("alone"));
 }
@@ -127,7 +127,7 @@ enum err new_cluster_compute_members(const struct params *p, struct raft_member 
         if (!encode_member(&info, infos, why))
             return ERR_BAD_REQUEST;
         *self = loop_random() >> 1 | 1;
-        *cluster = new_cluster_id_from_sole_member(*self);
+        *cluster = new_cluster_id_for_single_member(*self);
         out[0] = (struct raft_member){ *self, RAFT_VOTER, buf_all(infos) };
         *count = 1;
         return ERR_OK;

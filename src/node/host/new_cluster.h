@@ -15,7 +15,7 @@ enum err new_cluster_compute_members(const struct params *p, struct raft_member 
                                      char *why) MUST_CHECK;
 
 /* Returns the cluster id of a cluster that started with only this member. */
-uint64_t new_cluster_id_from_sole_member(uint64_t member);
+uint64_t new_cluster_id_for_single_member(uint64_t member);
 
 /* Returns a cluster ID whose low 32 bits mark the cluster as a test copy (`snapshot restore
  * --copy`). Because the mark is part of the ID, it survives restarts, reaches every member that

@@ -215,8 +215,8 @@ void login_on_conn_closed(struct origin *from);
 /* Computes the SHA-256 hash that is stored in place of a secret. */
 void login_hash_secret(struct span secret, uint8_t hash[BEARER_HASH]);
 
-/* Sets the identity of a caller that the API has authenticated itself. If granted is set, the API
- * has also authorized the request, so the user's roles are not checked. */
+/* Sets the identity of a caller that the API has authenticated itself. If already_authorized is
+ * set, the API has also authorized the request, so the user's roles are not checked. */
 void login_set_identity(struct call *call, struct span name, bool granted);
 /* Starts checking `password` against the bcrypt `hash`, which may be empty. This is for APIs that
  * store their own users. The result goes to call->caller.err. To have a successful check cached,
@@ -238,8 +238,8 @@ int64_t login_token_ttl_ms(const struct node *n); /* lifetime of a token that a 
 
 /* Returns a record of the credential that has just authenticated the call, allocated in the call's
  * arena. token is the string that the caller presented. */
-struct bearer_origin credential_origin_from_caller(struct call *call, struct span token);
-struct bearer_origin credential_origin_from_password(struct node *n, struct span user,
+struct bearer_origin credential_record_from_caller(struct call *call, struct span token);
+struct bearer_origin credential_record_from_password(struct node *n, struct span user,
                                                      struct arena *arena);
 /* Returns the expiry time of the credential that was used to obtain the Vault token t, according to
  * the replicated state. The time is in Unix milliseconds and may be in the past; 0 means never. */
@@ -254,11 +254,10 @@ struct span client_token_to_store_key(struct node *n, struct span text, uint64_t
 enum err client_token_load_if_valid(struct node *n, struct span key,
                                     struct bearer_token *out) MUST_CHECK;
 /* Returns the number of ancestors (parent, grandparent and so on) of the Vault token t. */
-int client_token_count_ancestors(struct node *n, const struct bearer_token *t);
+int client_token_count_parent_tokens(struct node *n, const struct bearer_token *t);
 /* Returns the login credential that a child of the Vault token t depends on: the credential with
  * which t's oldest ancestor was obtained. The result is valid for this event loop iteration. */
-struct bearer_origin client_token_get_login_credential(struct node *n,
-                                                       const struct bearer_token *t);
+struct bearer_origin client_token_get_root_credential(struct node *n, const struct bearer_token *t);
 enum { CLIENT_TOKEN_GENERATIONS_MAX = 32 };
 
 /* ---- reconcile.c: brings a user or role to its desired state (struct auth_goal) ---- */
@@ -344,9 +343,10 @@ void oidc_send_login_error(struct call *call, enum err e, const char *detail);
 #define OIDC_LOGOUT_PATH "/v1/logout/oidc"
 void oidc_redirect_to_logout(struct call *call);
 /* Builds the OIDC issuer's logout URL, for clients that cannot follow the redirect from
- * OIDC_LOGOUT_PATH. *out is empty if the issuer has no logout endpoint. `hint` is the ID token from
- * the user's login. */
-void oidc_logout_url(struct node *n, struct span hint, struct arena *arena, struct span *out);
+ * OIDC_LOGOUT_PATH. *out is empty if the issuer has no logout endpoint. `id_token_hint` is the ID
+ * token from the user's login. */
+void oidc_build_logout_url(struct node *n, struct span id_token_hint, struct arena *arena,
+                           struct span *out);
 /* oidc_handle_backchannel_logout handles POST /v1/logout/oidc, by which the issuer reports a
  * logout. oidc_continue_backchannel_logout is called after each batch of the user's sessions has
  * been revoked. */

@@ -59,7 +59,7 @@ void initial_root_user_setup_step(struct node *n)
         root->hash[0] = 0;
         return;
     }
-    if (!replica_is_established_leader(n) && !replica_is_caught_up(n))
+    if (!replica_is_caught_up_leader(n) && !replica_is_caught_up(n))
         return;
     struct request r = { .type = REQUEST_AUTH_ENABLE };
     if (!auth_who(auth, AUTH_ROOT))

@@ -142,7 +142,8 @@ void oidc_add_logout_hint_cookie(struct call *call, bool secure, struct http_ans
                    span_text(secure ? "; Secure" : "")));
 }
 
-void oidc_logout_url(struct node *n, struct span hint, struct arena *arena, struct span *out)
+void oidc_build_logout_url(struct node *n, struct span id_token_hint, struct arena *arena,
+                           struct span *out)
 {
     const struct oidc *o = n->state.identity->oidc;
     struct span base = o ? o->discovery.logout_url : SPAN_NONE;
@@ -155,8 +156,8 @@ void oidc_logout_url(struct node *n, struct span hint, struct arena *arena, stru
     buf_span(&b, base);
     buf_text(&b, memchr(base.data, '?', base.len) ? "&client_id=" : "?client_id=");
     percent_encode(span_text(n->params.oidc_client_id), "~", &b);
-    if (hint.len)
-        oidc_append_param(&b, "id_token_hint", hint);
+    if (id_token_hint.len)
+        oidc_append_param(&b, "id_token_hint", id_token_hint);
     if (back[0])
         oidc_append_param(&b, "post_logout_redirect_uri", span_text(back));
     *out = arena_take(arena, &b);
@@ -170,7 +171,7 @@ void oidc_redirect_to_logout(struct call *call)
     if (o && !o->discovery.issuer.len && oidc_wait_for_issuer(call))
         return;
     (void)login_find_cookie(&call->http, HINT_COOKIE "=", &hint);
-    oidc_logout_url(call->node, hint, &call->arena, &to);
+    oidc_build_logout_url(call->node, hint, &call->arena, &to);
     http_answer_add_header(&a, "location", to.len ? to : SPAN("/ui/"));
     http_answer_add_header(&a, "cache-control", SPAN("no-store"));
     http_answer_add_header(&a, "set-cookie",

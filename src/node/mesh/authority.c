@@ -294,7 +294,7 @@ static bool waits_for_region(const struct node *n)
 {
     const struct mesh *m = n->state.mesh;
     for (size_t i = 0; may_wait(n) && i < m->regions.n; i++)
-        if (ca_rotation_awaits_region(&m->authority, &m->regions.items[i]))
+        if (ca_rotation_is_waiting_for_region(&m->authority, &m->regions.items[i]))
             return true;
     return false;
 }
@@ -338,7 +338,7 @@ static void adopt_revocations(struct node *n, struct arena *arena)
     struct ca_serial_list all = ca_list_revoked_serials(&m->authority, &m->regions, arena);
     struct ca_change x;
     change_begin(&x, n, arena);
-    size_t taken = mesh_denylist_merge_into_ca_state(n, &x.authority);
+    size_t taken = mesh_merge_denylist_into_crl(n, &x.authority);
     for (size_t i = m->authority.n_revoked; i < all.n; i++)
         taken += ca_revoke_serial(&x.authority, all.items[i], mesh_now_s(n), true);
     if (taken && sign_all_revocations(&x) == ERR_OK &&
@@ -432,8 +432,8 @@ static bool verify_regional_ca(struct node *n, struct span name, struct span val
     return good;
 }
 
-void mesh_verify_ca_keys(struct node *n, struct secrets_verify_counts *tally)
+void mesh_verify_ca_keys(struct node *n, struct secrets_verify_counts *counts)
 {
-    secrets_verify_records_under_prefix(n, keys_prefix(KEYS_MESH_ROOT), verify_shared_ca, tally);
-    secrets_verify_records_under_prefix(n, keys_prefix(KEYS_MESH_CA), verify_regional_ca, tally);
+    secrets_verify_records_under_prefix(n, keys_prefix(KEYS_MESH_ROOT), verify_shared_ca, counts);
+    secrets_verify_records_under_prefix(n, keys_prefix(KEYS_MESH_CA), verify_regional_ca, counts);
 }

@@ -155,7 +155,7 @@ static void on_keys_changed(struct node *n, const struct machine_done *d)
                  (span_starts(key, keys_prefix(KEYS_MESH_REVOKED)) &&
                   kv_is_creation(d->own[i].now)))
             mesh_load_ca(n);
-        else if (catalog_parse_cross_region_chunk_key(key, &piece) &&
+        else if (catalog_parse_exported_service_key(key, &piece) &&
                  xds_invalidate_service(n->state.mesh->xds,
                                         (struct mesh_name){ piece.ns, piece.service }, false))
             mesh_schedule_xds_push(n);

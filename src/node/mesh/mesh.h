@@ -15,8 +15,8 @@ extern const struct subsystem mesh_subsystem;
 void mesh_handle_rest(struct call *call); /* /v1/mesh */
 
 /* Used to verify a backup: tests whether the mesh CA's private keys can be decrypted, and counts
- * the results in `tally`. */
-void mesh_verify_ca_keys(struct node *n, struct secrets_verify_counts *tally);
+ * the results in `counts`. */
+void mesh_verify_ca_keys(struct node *n, struct secrets_verify_counts *counts);
 /* True if this node can decrypt the private keys in a value of KEYS_MESH_ROOT. */
 bool mesh_can_decrypt_ca(struct node *n, struct span record);
 
@@ -28,7 +28,7 @@ int64_t mesh_authenticate_certificate(struct node *n, struct span certificate, s
  * that tag. Also returns true while the regions' catalogs are still loading. */
 bool mesh_is_service_registered(struct node *n, const struct mesh_name *name, struct span tag);
 /* Appends the JSON field "mesh":{...} and a comma to a message for a service's subscribers, unless
- * the service has no traffic config and the mesh has no CA. with_rules is true if the subscriber is
- * allowed to read the service's caller rules. */
-void mesh_append_service_settings(struct node *n, const struct mesh_name *service, bool with_rules,
-                                  struct buf *out);
+ * the service has no traffic config and the mesh has no CA. include_caller_rules is true if the
+ * subscriber is allowed to read the service's caller rules. */
+void mesh_append_service_settings_json(struct node *n, const struct mesh_name *service,
+                                       bool include_caller_rules, struct buf *out);

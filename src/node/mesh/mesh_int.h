@@ -115,7 +115,7 @@ void mesh_commit_and_respond(struct mesh_call *c, const struct txn *t);
 /* ---- overview.c ---- */
 
 enum err mesh_handle_overview(struct mesh_call *c);
-enum err mesh_explain_caller_access(struct mesh_call *c);
+enum err mesh_explain_authorization(struct mesh_call *c);
 
 /* ---- authority.c ---- */
 
@@ -150,7 +150,7 @@ void mesh_denylist_add(struct node *n, struct span serial, struct txn *t);
 bool mesh_denylist_has(struct node *n, struct span serial);
 /* Adds the revoked serial numbers stored under KEYS_MESH_REVOKED to the revocation list of
  * `authority`, and returns how many were new. Also deletes expired entries from the store. */
-size_t mesh_denylist_merge_into_ca_state(struct node *n, struct ca_state *authority);
+size_t mesh_merge_denylist_into_crl(struct node *n, struct ca_state *authority);
 
 /* ---- issue.c ---- */
 

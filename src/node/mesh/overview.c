@@ -71,7 +71,7 @@ enum err mesh_handle_overview(struct mesh_call *c)
     return ERR_OK;
 }
 
-enum err mesh_explain_caller_access(struct mesh_call *c)
+enum err mesh_explain_authorization(struct mesh_call *c)
 {
     const struct mesh_rest_request *a = c->ask;
     const struct kv *kv = c->node->machine.kv;
@@ -80,7 +80,7 @@ enum err mesh_explain_caller_access(struct mesh_call *c)
     struct xds_source sources[MESH_LISTS];
     struct span method = a->method.len ? a->method : SPAN("GET"),
                 path = a->path.len ? a->path : SPAN("/");
-    if (!mesh_may_read_config(&c->request, mesh_build_caller_rules_key(a->name, 0, &c->arena)))
+    if (!mesh_may_read_config(&c->request, mesh_build_allowed_callers_key(a->name, 0, &c->arena)))
         return ERR_PERMISSION_DENIED;
     xds_load_traffic_config(kv, a->name, &c->arena, &traffic, sources);
     if (traffic.protocol == MESH_TCP)
@@ -104,8 +104,8 @@ enum err mesh_explain_caller_access(struct mesh_call *c)
 
 /* The configs are embedded as JSON strings, because they may contain line breaks and each message
  * to a subscriber must be a single line of text. */
-void mesh_append_service_settings(struct node *n, const struct mesh_name *of, bool rules,
-                                  struct buf *out)
+void mesh_append_service_settings_json(struct node *n, const struct mesh_name *of,
+                                       bool include_caller_rules, struct buf *out)
 {
     const struct mesh *m = n->state.mesh;
     struct mesh_traffic traffic;
@@ -122,7 +122,8 @@ void mesh_append_service_settings(struct node *n, const struct mesh_name *of, bo
     jsonw_put_text(&w, "traffic", source.text);
     /* Omit the caller rules while this region lacks its copy of the configs. A missing config would
      * be read as allowing all callers. */
-    if (rules && region_require_complete_config_replica(n->machine.region) == ERR_OK) {
+    if (include_caller_rules &&
+        region_require_complete_config_replica(n->machine.region) == ERR_OK) {
         xds_load_authorization_rules(n->machine.kv, *of, &n->turn, &callers, sources);
         source = sources[MESH_ALLOW];
         jsonw_put_text(&w, "callers",

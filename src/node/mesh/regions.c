@@ -153,7 +153,7 @@ static enum err update_end(struct region_update *u)
     enum err e = sign_lists(u);
     if (e != ERR_OK)
         return e;
-    if (ca_update_region_record(&m->authority, &u->all, mesh_now_s(n)) &&
+    if (ca_sync_local_region_record(&m->authority, &u->all, mesh_now_s(n)) &&
         loop_now_ms(n->loop) >= m->laggards_ms) {
         m->laggards_ms = loop_now_ms(n->loop) + MESH_UPKEEP_MS;
         own->done_epoch = mesh_has_lagging_sidecars(n) ? own->done_epoch : own->epoch;
@@ -178,7 +178,7 @@ void mesh_tick_regional_issuer(struct node *n)
     size_t made = 0;
     if (m->table != table_hash(n))
         mesh_load_ca(n);
-    if (!m->regions.n || !replica_is_established_leader(n) ||
+    if (!m->regions.n || !replica_is_caught_up_leader(n) ||
         region_get_key_placement(n->machine.regions, key_of(n, m->regions.items->name)).may !=
             REGION_WRITABLE)
         return;
@@ -259,7 +259,7 @@ void mesh_write_regional_ca_status(struct mesh_call *c)
         jsonw_put_text(&c->w, "issuer",
                        span_text(issuer_state(&m->authority, r, mesh_now_s(c->node))));
         jsonw_put_number(&c->w, "revoked_locally", (int64_t)r->n_revoked);
-        jsonw_put_bool(&c->w, "behind", ca_rotation_awaits_region(&m->authority, r));
+        jsonw_put_bool(&c->w, "behind", ca_rotation_is_waiting_for_region(&m->authority, r));
         jsonw_object_end(&c->w);
     }
     jsonw_array_end(&c->w);

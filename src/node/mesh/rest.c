@@ -40,7 +40,7 @@ static void run(struct call_request *request)
 {
     static enum err (*const verbs[])(struct mesh_call *) = {
         [MESH_OVERVIEW] = mesh_handle_overview,
-        [MESH_EXPLAIN] = mesh_explain_caller_access,
+        [MESH_EXPLAIN] = mesh_explain_authorization,
         [MESH_TRUST] = mesh_get_trust_bundle,
         [MESH_CERTIFICATE] = mesh_issue_certificate,
         [MESH_INIT] = mesh_create_ca,

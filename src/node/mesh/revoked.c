@@ -56,7 +56,7 @@ static bool adopt_key(void *context, struct span key, const struct kv_version *v
     return true;
 }
 
-size_t mesh_denylist_merge_into_ca_state(struct node *n, struct ca_state *authority)
+size_t mesh_merge_denylist_into_crl(struct node *n, struct ca_state *authority)
 {
     struct adoption a = { n, authority, { .arena = &n->turn }, 0 };
     kv_scan(n->machine.kv, keys_prefix(KEYS_MESH_REVOKED), 0, adopt_key, &a);

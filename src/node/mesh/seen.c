@@ -173,7 +173,7 @@ static void write_line(const struct call_request *request, const struct seen_lin
         jdoc_read(json, &n->turn, &object, &fault) != ERR_OK || object->type != JDOC_OBJECT)
         return;
     if (l->kind == XDS_CALLED &&
-        !mesh_may_read_config(request, mesh_build_caller_rules_key(name, 0, &n->turn)))
+        !mesh_may_read_config(request, mesh_build_allowed_callers_key(name, 0, &n->turn)))
         return;
     jsonw_object(w);
     jsonw_put_text(w, "service", service);

@@ -86,7 +86,7 @@ void net_send_chunk_or_ws_message(struct net_conn *c, struct span head, struct s
     }
 }
 
-void net_end_chunked_or_websocket(struct net_conn *c, bool leaving)
+void net_end_streaming_response(struct net_conn *c, bool leaving)
 {
     struct transport *t = c->transport;
     if (!t) {

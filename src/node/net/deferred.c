@@ -4,7 +4,7 @@
 
 struct arena *net_get_deferred_response_arena(struct net_conn *c)
 {
-    return &net_batch_get_or_create(&c->thread->batches)->arena;
+    return &net_get_current_batch(&c->thread->batches)->arena;
 }
 
 static struct record *queue_deferred(struct net_conn *c, enum order_kind kind,
@@ -63,7 +63,7 @@ bool net_is_deferred_encoding_done(struct net *net)
     for (int i = 0; i < net->n_threads && !net->ended; i++) {
         struct net_thread *t = &net->threads[i];
         if (t->lent) {
-            batch_add_record(net_batch_get_or_create(&t->batches), ORDER_RECALL);
+            batch_add_record(net_get_current_batch(&t->batches), ORDER_RECALL);
             t->lent = false;
             t->recalls++;
         }

@@ -122,7 +122,7 @@ static void run_conn_command(const struct batch *b, const struct record *r)
     } else if (r->kind == ORDER_FORGET_REQUEST) {
         net_free_websocket_upgrade_request(c);
     } else if (r->kind == ORDER_END_TEXTS) {
-        net_end_chunked_or_websocket(c, r->flag);
+        net_end_streaming_response(c, r->flag);
     } else if (r->kind == ORDER_AWAIT_DRAIN) {
         c->written++;
         transport_mark_dirty(c->transport);
@@ -152,7 +152,7 @@ static void run_command(struct io_thread *f, const struct batch *b, const struct
     else if (r->kind == ORDER_END)
         f->ending = true;
     else if (r->kind == ORDER_RECALL)
-        batch_add_record(net_batch_get_or_create(&f->batches), EVENT_RECALLED);
+        batch_add_record(net_get_current_batch(&f->batches), EVENT_RECALLED);
     else if (r->kind == ORDER_RELEASE)
         release_conn(r->far);
     else if (r->kind == ORDER_SECRET)

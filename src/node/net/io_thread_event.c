@@ -4,7 +4,7 @@
 
 static struct batch *batch_of(struct net_conn *local)
 {
-    return net_batch_get_or_create(&((struct io_thread_conn *)local)->far->batches);
+    return net_get_current_batch(&((struct io_thread_conn *)local)->far->batches);
 }
 
 /* Pre-parses a REST request into the batch. One read can hold thousands of requests, so those

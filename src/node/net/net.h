@@ -143,7 +143,7 @@ void net_adopt_socket(struct net *net, struct net_conn *c, const struct net_sock
 /* Sends the queued responses and closes finished connections, at the end of a loop iteration.
  * Returns true if more work is ready. */
 bool net_flush(struct net *net);
-bool net_last_flush_sent_output(
+bool net_last_flush_sent_bytes(
     const struct net *net);                        /* true if the last net_flush saw output drain */
 void net_tick(struct net *net);                    /* called every second; enforces timeouts */
 void net_stop_accepting_requests(struct net *net); /* stops accepting new requests */
@@ -178,7 +178,7 @@ void net_free_websocket_upgrade_request(struct net_conn *c);
 void net_send_chunk_or_ws_message(struct net_conn *c, struct span head, struct span tail);
 /* Ends a chunked response, or sends a WebSocket close frame ("going away" if shutting_down is
  * true). */
-void net_end_chunked_or_websocket(struct net_conn *c, bool shutting_down);
+void net_end_streaming_response(struct net_conn *c, bool shutting_down);
 
 size_t net_conn_unsent_bytes(const struct net_conn *c); /* bytes not yet written to the socket */
 /* Requests a call of the `drained` callback once all output so far is sent. */

@@ -34,14 +34,15 @@ enum err param_refuse(char *why, const char *format, ...) __attribute__((format(
 /* ---- param_value.c ---- */
 
 /* True if the parameter's value is a comma-separated list. */
-bool param_is_list(const struct param *row);
-/* Parses and stores a value. `where` names the source in messages. */
-enum err param_set_value(struct params *p, const struct param *row, const char *value,
-                         const char *where, char *why) MUST_CHECK;
-void param_set_default(struct params *p, const struct param *row);
-/* Resets a parameter to its default, because its value `word` means "not set", as YAML's null does.
- * See keep_literal_path for an exception. */
-void param_unset(struct params *p, const struct param *row, const char *word, const char *where);
+bool param_is_list(const struct param *param);
+/* Parses and stores a value. `source` names the source in messages. */
+enum err param_set_value(struct params *p, const struct param *param, const char *value,
+                         const char *source, char *why) MUST_CHECK;
+void param_set_default(struct params *p, const struct param *param);
+/* Resets a parameter to its default, because its value `null_text` means "not set", as YAML's null
+ * does. See keep_literal_path for an exception. */
+void param_reset_to_default(struct params *p, const struct param *param, const char *null_text,
+                            const char *source);
 
 /* ---- param_file.c ---- */
 

@@ -22,9 +22,9 @@ static bool is_one_of(const char *word, const char *const *words)
     return false;
 }
 
-bool param_is_list(const struct param *row)
+bool param_is_list(const struct param *param)
 {
-    return strstr(row->unit, ",...") != NULL;
+    return strstr(param->unit, ",...") != NULL;
 }
 
 static bool is_path(const struct param *row)
@@ -158,7 +158,7 @@ static enum err set_text(struct params *p, const struct param *row, const char *
 {
     const char *home = "";
     if (is_path(row) && !row->value_text[0] && strcmp(value, "none") == 0) {
-        param_unset(p, row, value, where);
+        param_reset_to_default(p, row, value, where);
         return ERR_OK;
     }
     if (is_path(row) && strncmp(value, "~/", 2) == 0) {
@@ -181,30 +181,31 @@ static enum err set_text(struct params *p, const struct param *row, const char *
     return ERR_OK;
 }
 
-enum err param_set_value(struct params *p, const struct param *row, const char *value,
-                         const char *where, char *why)
+enum err param_set_value(struct params *p, const struct param *param, const char *value,
+                         const char *source, char *why)
 {
-    switch (row->type) {
+    switch (param->type) {
     case PARAM_TEXT:
-        return set_text(p, row, value, where, why);
+        return set_text(p, param, value, source, why);
     case PARAM_FLAG:
-        return set_flag(field_of(p, row), row, value, where, why);
+        return set_flag(field_of(p, param), param, value, source, why);
     case PARAM_NUMBER:
-        return set_number(field_of(p, row), row, value, where, why);
+        return set_number(field_of(p, param), param, value, source, why);
     }
     UNREACHABLE("a known type");
 }
 
-void param_set_default(struct params *p, const struct param *row)
+void param_set_default(struct params *p, const struct param *param)
 {
     char why[PARAM_WHY_MAX], number[32];
-    snprintf(number, sizeof(number), "%lld", (long long)row->value);
-    const char *value = row->type == PARAM_TEXT ? row->value_text : number;
-    CHECK(param_set_value(p, row, value, "param.def", why) == ERR_OK);
+    snprintf(number, sizeof(number), "%lld", (long long)param->value);
+    const char *value = param->type == PARAM_TEXT ? param->value_text : number;
+    CHECK(param_set_value(p, param, value, "param.def", why) == ERR_OK);
 }
 
-void param_unset(struct params *p, const struct param *row, const char *word, const char *where)
+void param_reset_to_default(struct params *p, const struct param *param, const char *null_text,
+                            const char *source)
 {
-    if (!keep_literal_path(p, row, word, where))
-        param_set_default(p, row);
+    if (!keep_literal_path(p, param, null_text, source))
+        param_set_default(p, param);
 }

@@ -59,7 +59,7 @@ static struct span own_address(struct node *n)
     struct catalog_member m;
     for (size_t i = 0; i < replica_cluster(n)->n; i++)
         if (replica_cluster(n)->members[i].id == n->header.member_id &&
-            registry_get_catalog_node_of_member(n, i, &n->turn, &m))
+            registry_member_to_catalog_node(n, i, &n->turn, &m))
             return m.address;
     return SPAN("127.0.0.1");
 }

@@ -39,15 +39,16 @@ bool heartbeat_flush_to_members(struct node *n)
     return true;
 }
 
-void heartbeat_record_from_client(struct node *n, const struct catalog_instance *i, size_t at)
+void heartbeat_record_from_client(struct node *n, const struct catalog_instance *i,
+                                  size_t check_index)
 {
     struct registry *d = n->state.registry;
     n->metrics.heartbeats++;
-    catalog_on_heartbeat(d->catalog, i, at, 0, REGISTRY_VIA_SELF);
+    catalog_on_heartbeat(d->catalog, i, check_index, 0, REGISTRY_VIA_SELF);
     registry_on_heartbeat(n, i);
     if (replica_cluster(n)->alone)
         return;
-    catalog_encode_heartbeat(i, at, 0, &d->heartbeats);
+    catalog_encode_heartbeat(i, check_index, 0, &d->heartbeats);
     if (d->heartbeats.len >= HEARTBEAT_BYTES)
         heartbeat_flush_to_members(n);
 }

@@ -46,7 +46,7 @@ void registry_resync_blocking_query_indexes(struct node *n)
     struct txn t = { .arena = &n->turn };
     if (!registry_catalog(n) || !replica_leader_id(n))
         return;
-    catalog_build_query_index_resync_txn(n->state.registry->catalog, &t);
+    catalog_build_blocking_index_sync_txn(n->state.registry->catalog, &t);
     if (t.n_ops && replica_propose_txn(n, &t) != ERR_OK)
         slog(SLOG_DEBUG, "cannot realign the indexes of queries", "count=%zu", t.n_ops);
 }

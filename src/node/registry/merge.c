@@ -22,7 +22,7 @@ static struct merging *merging_of(struct node *n)
 static void end_group(struct node *n, struct span group, uint64_t newest, size_t losers)
 {
     n->metrics.provisional_dropped += losers;
-    provisional_remove_merged_writes(registry_begin_provisional_change(n), group, newest);
+    provisional_remove_merged_writes(registry_get_mutable_provisional_writes(n), group, newest);
     registry_publish_provisional_changes(n);
 }
 
@@ -57,7 +57,8 @@ static void propose_all(struct node *n)
     struct provisional_merge m;
     merging_of(n)->phase = MERGE_IDLE;
     for (bool more = true; more;) {
-        more = provisional_build_next_merge_txn(registry_begin_provisional_change(n), &n->turn, &m);
+        more = provisional_build_next_merge_txn(registry_get_mutable_provisional_writes(n),
+                                                &n->turn, &m);
         registry_publish_provisional_changes(n);
         if (more && m.txn.n_ops)
             propose(n, &m);
@@ -73,7 +74,7 @@ static bool has_all_ages(struct node *n)
     bool healing = now - n->state.registry->partition->no_leader_ms < MERGE_WAIT_MS;
     for (size_t i = 0; i < replica_cluster(n)->n && now - since < MERGE_WAIT_MS; i++) {
         const struct partition_peer *p =
-            registry_find_partition_peer(n, replica_cluster(n)->members[i].id);
+            registry_find_peer_state(n, replica_cluster(n)->members[i].id);
         if (p && p->answered_ms < since && (healing || peers_connected(n, p->id)))
             return false;
     }
@@ -96,8 +97,7 @@ static void on_read_index(struct waiter *t, enum err e)
     if (e != ERR_OK || !registry_catalog(m->node))
         return;
     buf_reset(&m->question);
-    provisional_begin_merge_and_query_write_ages(registry_get_provisional_writes(m->node),
-                                                 &m->question);
+    provisional_begin_merge(registry_get_provisional_writes(m->node), &m->question);
     m->since_ms = loop_lasting_ms();
     m->applied = m->node->machine.applied_index;
     if (!m->question.len)
@@ -132,7 +132,7 @@ static void send_ages(struct node *n, uint64_t to, const struct peer_arrivals_as
      * be incomplete, so it will repeat the request. */
     f.arrivals.behind = n->machine.applied_index < a->applied;
     buf_open(&ages, &n->alloc);
-    provisional_encode_write_age_response(registry_get_provisional_writes(n), a->versions, &ages);
+    provisional_answer_write_time_query(registry_get_provisional_writes(n), a->versions, &ages);
     f.arrivals.asked_ms = a->asked_ms;
     f.arrivals.ages = buf_all(&ages);
     registry_send_to_peer(n, to, &f);
@@ -145,11 +145,11 @@ bool registry_merge_on_peer_frame(struct node *n, uint64_t from, const struct pe
         send_ages(n, from, &f->arrivals_ask);
     if (f->type != PEER_ARRIVALS)
         return f->type == PEER_ARRIVALS_ASK;
-    struct partition_peer *p = registry_find_partition_peer(n, from);
+    struct partition_peer *p = registry_find_peer_state(n, from);
     uint64_t asked_ms = f->arrivals.asked_ms;
     if (!p || (asked_ms && (uint64_t)loop_lasting_ms() - asked_ms > PARTITION_REPLY_MS))
         return true;
-    provisional_apply_write_age_response(registry_get_provisional_writes(n), f->arrivals.ages);
+    provisional_apply_peer_write_times(registry_get_provisional_writes(n), f->arrivals.ages);
     if (asked_ms && !f->arrivals.behind)
         p->answered_ms = (int64_t)asked_ms;
     return true;

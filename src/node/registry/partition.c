@@ -37,8 +37,8 @@ bool registry_has_no_provisional_writes(const struct node *n)
 
 struct provisional *registry_get_provisional_writes(struct node *n)
 {
-    struct provisional_now now = { registry_catalog(n) ? n->machine.kv : NULL, loop_lasting_ms(),
-                                   loop_wall_ms(n->loop) };
+    struct provisional_context now = { registry_catalog(n) ? n->machine.kv : NULL,
+                                       loop_lasting_ms(), loop_wall_ms(n->loop) };
     provisional_set_store_and_clocks(state(n)->entries, now);
     return state(n)->entries;
 }
@@ -49,7 +49,7 @@ static void arm_timer(struct node *n)
         loop_timer_set(n->loop, &state(n)->timer, loop_now_ms(n->loop) + PARTITION_TICK_MS);
 }
 
-struct provisional *registry_begin_provisional_change(struct node *n)
+struct provisional *registry_get_mutable_provisional_writes(struct node *n)
 {
     const struct member *self = cluster_find_member(n, n->header.member_id);
     if (self)
@@ -72,7 +72,7 @@ void registry_publish_provisional_changes(struct node *n)
 
 /* ---- other members ---- */
 
-struct partition_peer *registry_find_partition_peer(struct node *n, uint64_t id)
+struct partition_peer *registry_find_peer_state(struct node *n, uint64_t id)
 {
     const struct member *m = cluster_find_member(n, id);
     if (!m || id == n->header.member_id)
@@ -130,7 +130,7 @@ static void receive_entries(struct node *n, struct partition_peer *p, const stru
     uint64_t took_ms = (uint64_t)loop_lasting_ms() - j->asked_ms;
     if (!p || took_ms > PARTITION_REPLY_MS)
         return;
-    enum err e = provisional_load_entries(registry_begin_provisional_change(n), j->entries,
+    enum err e = provisional_load_entries(registry_get_mutable_provisional_writes(n), j->entries,
                                           (int64_t)took_ms / 2, false);
     registry_publish_provisional_changes(n);
     /* Only log a failure to copy the peer's provisional writes. They are not lost, because the
@@ -163,7 +163,7 @@ static bool has_delayed_ages(struct node *n, uint64_t from, const struct peer_fr
 {
     if (f->type != PEER_ARRIVALS || f->arrivals.asked_ms)
         return false;
-    const struct partition_peer *p = registry_find_partition_peer(n, from);
+    const struct partition_peer *p = registry_find_peer_state(n, from);
     struct span ages = f->arrivals.ages, question = buf_all(&state(n)->merging.question);
     uint64_t version, asked;
     if (!p || !may_be_delayed(n, p->answered_ms) || !span_u64(&ages, &version))
@@ -179,7 +179,7 @@ static bool on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
     if (f->type == PEER_JOURNAL_ASK)
         send_entries(n, from, &f->journal_ask);
     else if (f->type == PEER_JOURNAL)
-        receive_entries(n, registry_find_partition_peer(n, from), &f->journal);
+        receive_entries(n, registry_find_peer_state(n, from), &f->journal);
     else if (!has_delayed_ages(n, from, f))
         return registry_merge_on_peer_frame(n, from, f);
     return true;
@@ -196,12 +196,13 @@ static void send_ages(struct node *n)
 }
 
 void registry_record_write_time(struct node *n, const struct catalog_write *w,
-                                const struct catalog_key_parts *at, int64_t accepted_ms,
+                                const struct catalog_key_parts *key_parts, int64_t accepted_ms,
                                 bool repeat)
 {
-    provisional_save_health_check_edit_time(registry_get_provisional_writes(n), w, at, accepted_ms);
-    provisional_save_write_accept_time(registry_get_provisional_writes(n), w->op, at, accepted_ms,
-                                       repeat ? &state(n)->ages : NULL);
+    provisional_record_check_edit_time(registry_get_provisional_writes(n), w, key_parts,
+                                       accepted_ms);
+    provisional_record_write_time(registry_get_provisional_writes(n), w->op, key_parts, accepted_ms,
+                                  repeat ? &state(n)->ages : NULL);
     send_ages(n);
 }
 
@@ -222,11 +223,12 @@ static bool lacks_a_member(struct node *n)
  * because this member may stop before it is asked. A passing status is never broadcast: if the
  * frame were delayed, the status would look newer than it is and could override a later failure. */
 void registry_record_check_update_time(struct node *n, const struct catalog_write *w,
-                                       const struct catalog_key_parts *at, int64_t accepted_ms)
+                                       const struct catalog_key_parts *key_parts,
+                                       int64_t accepted_ms)
 {
     bool shares = w->status != CATALOG_PASSING && lacks_a_member(n);
-    provisional_save_ttl_check_update_time(registry_get_provisional_writes(n), w, at, accepted_ms,
-                                           shares ? &state(n)->ages : NULL);
+    provisional_record_ttl_update_time(registry_get_provisional_writes(n), w, key_parts,
+                                       accepted_ms, shares ? &state(n)->ages : NULL);
     send_ages(n);
 }
 
@@ -269,7 +271,8 @@ bool registry_on_probe_result(struct node *n, const struct catalog_instance *i,
     *(good ? &p->good : &p->bad) += 1;
     /* Trust a failed probe only while at most half of the probes fail. Beyond that, this member's
      * own network is the more likely cause. */
-    provisional_on_probe_result(registry_begin_provisional_change(n), i, f, p->bad <= p->good);
+    provisional_on_probe_result(registry_get_mutable_provisional_writes(n), i, f,
+                                p->bad <= p->good);
     registry_publish_provisional_changes(n);
     return true;
 }
@@ -285,7 +288,8 @@ static void tick(void *context)
     struct partition *p = state(n);
     if (!registry_catalog(n) || n->state.stopping)
         return;
-    provisional_update_catalog(registry_begin_provisional_change(n), replica_leader_id(n) != 0);
+    provisional_update_catalog(registry_get_mutable_provisional_writes(n),
+                               replica_leader_id(n) != 0);
     registry_publish_provisional_changes(n);
     p->journal.failed = false;
     registry_journal_write(n);
@@ -296,7 +300,7 @@ static void tick(void *context)
     }
     p->no_leader_ms = loop_lasting_ms();
     for (size_t i = 0; i < replica_cluster(n)->n; i++)
-        request_entries(n, registry_find_partition_peer(n, replica_cluster(n)->members[i].id));
+        request_entries(n, registry_find_peer_state(n, replica_cluster(n)->members[i].id));
     arm_timer(n);
 }
 

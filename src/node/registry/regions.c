@@ -71,8 +71,9 @@ bool registry_is_loading_remote_catalogs(const struct node *n)
     return !registry_remote_catalogs(n) && own_table(n);
 }
 
-bool registry_is_failover_data_loading(const struct node *n, struct span ns, struct span service,
-                                       const struct span *tags, size_t n_tags)
+bool registry_lookup_awaits_remote_catalogs(const struct node *n, struct span ns,
+                                            struct span service, const struct span *tags,
+                                            size_t n_tags)
 {
     return service.len && registry_is_loading_remote_catalogs(n) &&
            !catalog_has_healthy_instance(catalog_find_service(registry_catalog(n), ns, service),
@@ -135,8 +136,8 @@ static void publish_one(struct remote *r)
     struct stale *s = (struct stale *)tree_remove(&r->due, tree_first(&r->due));
     struct catalog_chunk_id of = { r->view.self, s->ns, s->service, 0 };
     struct kv_op *ops;
-    size_t count = catalog_build_cross_region_publish_ops(registry_catalog(n), n->machine.kv, &of,
-                                                          &r->scratch, &ops);
+    size_t count = catalog_build_service_export_ops(registry_catalog(n), n->machine.kv, &of,
+                                                    &r->scratch, &ops);
     for (size_t i = 0; i < count; i++, r->writes++) {
         struct txn t = { .arena = &r->scratch, .ops = { ops[i] }, .n_ops = 1 };
         if (replica_propose_txn(n, &t) != ERR_OK)
@@ -172,7 +173,7 @@ static void scan_some(struct remote *r)
         struct span key = kv_key(page.items[i]);
         struct catalog_chunk_id piece;
         struct catalog_key_parts place;
-        if (catalog_parse_cross_region_chunk_key(key, &piece) &&
+        if (catalog_parse_exported_service_key(key, &piece) &&
             span_equal(piece.region, r->view.self))
             mark_stale(r, piece.ns, piece.service);
         else if (catalog_parse_key(key, CATALOG_SERVICES, &place))
@@ -188,7 +189,7 @@ static void apply_piece(struct remote *r, const struct kv_version *before,
                         const struct kv_version *now)
 {
     struct catalog_chunk_id p;
-    if (!catalog_parse_cross_region_chunk_key(kv_key(now), &p))
+    if (!catalog_parse_exported_service_key(kv_key(now), &p))
         return;
     if (span_equal(p.region, r->view.self))
         mark_stale(r, p.ns, p.service);
@@ -221,7 +222,7 @@ static void run_step(void *context)
             load_some(r);
         else if (r->scanning.len)
             scan_some(r);
-        else if (r->due.root && r->writes < WRITES_MAX && replica_is_established_leader(n) &&
+        else if (r->due.root && r->writes < WRITES_MAX && replica_is_caught_up_leader(n) &&
                  registry_catalog(n))
             publish_one(r);
         else
@@ -341,7 +342,7 @@ static void tick(struct node *n)
         open_mirrors(n, t, regions_local_name(n->machine.regions));
     struct remote *r = d->remote;
     rank(r);
-    if (r->leads != replica_is_established_leader(n)) {
+    if (r->leads != replica_is_caught_up_leader(n)) {
         r->leads = !r->leads;
         buf_reset(&r->scanning);
         buf_text(&r->scanning, r->leads ? CATALOG_PIECES : "");

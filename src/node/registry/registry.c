@@ -92,10 +92,10 @@ static bool address_of(struct node *n, struct span url, struct arena *arena,
     return true;
 }
 
-bool registry_get_catalog_node_of_member(struct node *n, size_t i, struct arena *arena,
-                                         struct catalog_member *out)
+bool registry_member_to_catalog_node(struct node *n, size_t member_index, struct arena *arena,
+                                     struct catalog_member *out)
 {
-    const struct peer_info *info = &replica_cluster(n)->members[i].info;
+    const struct peer_info *info = &replica_cluster(n)->members[member_index].info;
     struct span url = info->peer_url;
     if (replica_cluster(n)->n == 1)
         url = span_of(replica_client_url(n), strcspn(replica_client_url(n), ","));
@@ -110,7 +110,7 @@ static void update_member_nodes(struct node *n)
     if (n->state.registry->has_source)
         update_source_address(n);
     for (size_t i = 0; i < replica_cluster(n)->n; i++)
-        count += registry_get_catalog_node_of_member(n, i, &n->turn, &members[count]);
+        count += registry_member_to_catalog_node(n, i, &n->turn, &members[count]);
     catalog_set_members(n->state.registry->catalog, members, count);
 }
 
@@ -128,7 +128,8 @@ static bool rebuild(struct node *n)
         if (!loop_left(n->loop))
             return true;
     update_member_nodes(n);
-    provisional_update_catalog(registry_begin_provisional_change(n), replica_leader_id(n) != 0);
+    provisional_update_catalog(registry_get_mutable_provisional_writes(n),
+                               replica_leader_id(n) != 0);
     registry_publish_provisional_changes(n);
     return false;
 }

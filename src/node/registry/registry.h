@@ -27,10 +27,10 @@ struct span registry_datacenter(const struct node *n);
 /* True if another region has this name. The value of --datacenter is an alias for the local
  * datacenter only if no other region has that name. */
 bool registry_is_name_of_other_region(const struct node *n, struct span name);
-/* Fills in the catalog node of member i of replica_cluster(n). Returns false if its address is
- * unknown. */
-bool registry_get_catalog_node_of_member(struct node *n, size_t i, struct arena *arena,
-                                         struct catalog_member *out);
+/* Fills in the catalog node of the member at member_index in replica_cluster(n). Returns false if
+ * its address is unknown. */
+bool registry_member_to_catalog_node(struct node *n, size_t member_index, struct arena *arena,
+                                     struct catalog_member *out);
 
 /* Sends the matching services to their subscribers again in full, including mesh settings. "*"
  * matches any name. */

@@ -21,8 +21,9 @@ bool registry_is_loopback(const struct catalog_address *a);
 
 /* ---- heartbeat.c ---- */
 
-/* Records a client's heartbeat for the check at index `at`. */
-void heartbeat_record_from_client(struct node *n, const struct catalog_instance *i, size_t at);
+/* Records a client's heartbeat for the check at index `check_index`. */
+void heartbeat_record_from_client(struct node *n, const struct catalog_instance *i,
+                                  size_t check_index);
 /* true if it queued frames for the other members */
 bool heartbeat_flush_to_members(struct node *n);
 
@@ -79,8 +80,9 @@ struct registry {
 
 /* True if a lookup has to fail over, but the other regions' catalogs are still loading. The local
  * catalog must be ready. */
-bool registry_is_failover_data_loading(const struct node *n, struct span ns, struct span service,
-                                       const struct span *tags, size_t n_tags);
+bool registry_lookup_awaits_remote_catalogs(const struct node *n, struct span ns,
+                                            struct span service, const struct span *tags,
+                                            size_t n_tags);
 /* Runs one short step of loading the other regions' catalogs. Returns true if they are fully
  * loaded. */
 bool registry_load_remote_catalogs(struct node *n);

@@ -19,11 +19,11 @@ static void clear_entry(struct response_cache *all, struct response_cache_entry 
     *s = (struct response_cache_entry){ .used = 0 };
 }
 
-void response_cache_clear(struct response_cache *all)
+void response_cache_clear(struct response_cache *cache)
 {
     for (size_t i = 0; i < CACHED_RESPONSES_MAX; i++)
-        clear_entry(all, &all->items[i]);
-    CHECK(all->bytes == 0);
+        clear_entry(cache, &cache->items[i]);
+    CHECK(cache->bytes == 0);
 }
 
 /* Enforces RESPONSE_CACHE_BYTES. The largest response is exempt, because it is the most costly to
@@ -62,37 +62,37 @@ static struct response_cache_entry *find_or_evict(struct response_cache *all, st
     return oldest;
 }
 
-struct response_cache_entry *response_cache_acquire_entry(struct response_cache *all,
-                                                          struct alloc *alloc, struct span question,
-                                                          const uint64_t state[2], bool *old)
+struct response_cache_entry *response_cache_acquire_entry(struct response_cache *cache,
+                                                          struct alloc *alloc, struct span key,
+                                                          const uint64_t version[2], bool *old)
 {
-    if (all->bytes > RESPONSE_CACHE_BYTES)
-        trim(all);
-    struct response_cache_entry *s = find_or_evict(all, alloc, question);
-    all->bytes -= size_of(s);
-    *old = !s->used || s->state[0] != state[0] || s->state[1] != state[1];
+    if (cache->bytes > RESPONSE_CACHE_BYTES)
+        trim(cache);
+    struct response_cache_entry *s = find_or_evict(cache, alloc, key);
+    cache->bytes -= size_of(s);
+    *old = !s->used || s->state[0] != version[0] || s->state[1] != version[1];
     if (*old) {
         buf_reset(&s->body);
         buf_reset(&s->zipped);
     }
-    s->state[0] = state[0];
-    s->state[1] = state[1];
-    s->used = ++all->used;
+    s->state[0] = version[0];
+    s->state[1] = version[1];
+    s->used = ++cache->used;
     return s;
 }
 
-void response_cache_abandon_entry(struct response_cache *all, struct response_cache_entry *s)
+void response_cache_abandon_entry(struct response_cache *cache, struct response_cache_entry *s)
 {
-    all->bytes += size_of(s);
-    clear_entry(all, s);
+    cache->bytes += size_of(s);
+    clear_entry(cache, s);
 }
 
-bool response_cache_commit_entry(struct response_cache *all, struct response_cache_entry *s,
+bool response_cache_commit_entry(struct response_cache *cache, struct response_cache_entry *s,
                                  bool zips)
 {
     bool zipped = zips && s->body.len >= GZIP_BYTES_MIN && s->body.len <= GZIP_BYTES_MAX;
     if (zipped && !s->zipped.len)
         gzip_compress(buf_all(&s->body), &s->zipped);
-    all->bytes += size_of(s);
+    cache->bytes += size_of(s);
     return zipped;
 }

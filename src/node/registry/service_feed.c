@@ -79,7 +79,7 @@ static void send_full_state(struct node *n, struct push_feed *u)
 {
     struct service_sent_state now;
     struct buf b;
-    if (registry_is_failover_data_loading(n, u->of->topic.ns, u->of->topic.service, NULL, 0)) {
+    if (registry_lookup_awaits_remote_catalogs(n, u->of->topic.ns, u->of->topic.service, NULL, 0)) {
         u->behind = true;
         return;
     }
@@ -96,7 +96,7 @@ static void refresh_feed(struct node *n, struct feed *f)
     struct service_sent_state now;
     struct arena memory;
     struct buf b;
-    if (registry_is_failover_data_loading(n, f->topic.ns, f->topic.service, NULL, 0))
+    if (registry_lookup_awaits_remote_catalogs(n, f->topic.ns, f->topic.service, NULL, 0))
         /* Wait for the other regions' catalogs. All feeds are refreshed when these have loaded. */
         return;
     buf_open(&b, &n->alloc);

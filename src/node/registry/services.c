@@ -50,7 +50,7 @@ static bool awaits_other_regions(const struct node *n, const struct service_requ
     if (s->region.len)
         return registry_is_loading_remote_catalogs(n);
     return s->verb == SERVICE_INSTANCES && !s->any &&
-           registry_is_failover_data_loading(n, s->ns, s->name, s->tags, s->n_tags);
+           registry_lookup_awaits_remote_catalogs(n, s->ns, s->name, s->tags, s->n_tags);
 }
 
 static void on_encoded(struct call *call, void *context, const struct encoded *result)

@@ -140,7 +140,8 @@ static void add_to_journal(struct registry_work *w)
     if (!provisional_has_writes_for_instance(registry_get_provisional_writes(n), &w->ask) ||
         !replica_is_caught_up(n))
         n->state.registry->partition->no_quorum_ms = loop_lasting_ms();
-    enum err e = provisional_add_write(registry_begin_provisional_change(n), &w->ask, &origin);
+    enum err e =
+        provisional_add_write(registry_get_mutable_provisional_writes(n), &w->ask, &origin);
     registry_publish_provisional_changes(n);
     audit_log_sensitive_read(w->call, "provisional", names, &w->instance.key, 1, e);
     w->stored.stored = stored;

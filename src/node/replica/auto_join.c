@@ -55,7 +55,7 @@ enum err auto_join_start(struct node *n, const struct raft_member *members, size
     return e;
 }
 
-bool auto_join_all_peers_are_new(const struct node *n)
+bool auto_join_no_peer_has_cluster(const struct node *n)
 {
     const struct peers *p = n->state.replica->peers;
     if (!p->o.auto_join || n->header.member_id)
@@ -170,7 +170,7 @@ struct peer_frame auto_join_handle_request(struct node *n, const struct peer_aut
         return j->cluster == p->o.cluster
                    ? refusal(PEER_REFUSED_NEW, NULL)
                    : refusal(PEER_REFUSED_CLUSTER, "it has another --initial-cluster");
-    if (!replica_is_established_leader(n) || n->state.stopping)
+    if (!replica_is_caught_up_leader(n) || n->state.stopping)
         return refusal(PEER_REFUSED_NOT_READY,
                        r->update.leader ? "the cluster exists, and its leader adds members"
                                         : "the cluster exists but has no leader; start a majority "

@@ -250,7 +250,7 @@ void cluster_propose_member_details(struct node *n)
     if (!c->news || c->foreign || n->state.replica->update.role != RAFT_LEADER ||
         raft_members_index(n->state.replica->raft) > n->state.replica->update.commit_index)
         return;
-    struct wanted w = { .n = 0 };
+    struct membership_builder w = { .n = 0 };
     buf_open(&w.infos, &n->alloc);
     for (size_t i = 0; i < c->n; i++) {
         struct member m = c->members[i];

@@ -41,7 +41,7 @@ void cluster_record_restore_event(struct node *n)
     char revision[40];
     uint64_t id = n->header.cluster_id;
     struct request told = { .tell = { .what = JOURNAL_RESTORE, .cluster = id } };
-    if (!replica_is_established_leader(n) || n->machine.level < MACHINE_LEVEL_JOURNAL ||
+    if (!replica_is_caught_up_leader(n) || n->machine.level < MACHINE_LEVEL_JOURNAL ||
         journal_get_cluster_id(n->machine.journal) == id)
         return;
     snprintf(revision, sizeof(revision), "from revision %lld",

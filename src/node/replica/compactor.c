@@ -136,7 +136,7 @@ static void free_held_deletions(struct node *n)
 {
     int64_t next = kv_compact_revision(n->machine.kv) + 1;
     if (replica_is_leader(n) && next <= kv_revision(n->machine.kv) &&
-        store_is_full_of_deleted_data(n) && propose_compaction(n, next))
+        store_is_full_of_tombstones(n) && propose_compaction(n, next))
         slog(SLOG_INFO, "compacting one more revision to free deleted keys", "revision=%lld",
              (long long)next);
 }

@@ -22,14 +22,14 @@ uint64_t read_barrier_request(struct node *n)
     return f->wanted;
 }
 
-bool read_barrier_has_passed(const struct node *n, uint64_t fence)
+bool read_barrier_has_passed(const struct node *n, uint64_t barrier)
 {
-    return n->state.replica->fences.passed >= fence && !transfer_is_loading_snapshot(n);
+    return n->state.replica->fences.passed >= barrier && !transfer_is_loading_snapshot(n);
 }
 
 bool read_barrier_is_unnecessary(const struct node *n)
 {
-    return replica_is_leader(n) && replica_is_established_leader(n) &&
+    return replica_is_leader(n) && replica_is_caught_up_leader(n) &&
            !replica_count_unapplied_entries(n);
 }
 

@@ -547,7 +547,7 @@ void forward_expire_requests(struct node *n)
     size_t kept = 0, count = f->gathered.n;
     for (size_t i = 0; i < count; i++) {
         struct reader r = f->gathered.items[i];
-        if (r.since_ms >= before && !waiter_lacks_required_leader(n, r.waiter))
+        if (r.since_ms >= before && !waiter_required_leader_is_missing(n, r.waiter))
             f->gathered.items[kept++] = r;
         else
             refuse_reader(n, &r, n->state.replica->update.leader ? ERR_TIMEOUT : ERR_NO_LEADER);

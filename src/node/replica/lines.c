@@ -15,7 +15,7 @@ bool region_conn_has_listener(const struct node *n)
 
 /* ---- outgoing connections ---- */
 
-struct line *region_conn_open(struct node *n, const char *url, void *owner)
+struct region_conn *region_conn_open(struct node *n, const char *url, void *owner)
 {
     struct peers *p = n->state.replica->peers;
     CHECK(p);
@@ -23,16 +23,16 @@ struct line *region_conn_open(struct node *n, const char *url, void *owner)
     if (!o)
         return NULL;
     o->line = mem_zero(&n->alloc, sizeof(*o->line));
-    *o->line = (struct line){ .owner = owner, .link = &o->link, .out = o };
+    *o->line = (struct region_conn){ .owner = owner, .link = &o->link, .out = o };
     return o->line;
 }
 
-bool region_conn_set_address(struct line *l, const char *url)
+bool region_conn_set_address(struct region_conn *l, const char *url)
 {
     return peer_out_set_next_address(l->out, span_text(url));
 }
 
-void region_conn_close(struct line *l)
+void region_conn_close(struct region_conn *l)
 {
     l->owner = NULL;
     if (l->out) {
@@ -47,44 +47,44 @@ void region_conn_close(struct line *l)
 
 /* ---- connections in either direction ---- */
 
-void region_conn_finish_handshake(struct line *l)
+void region_conn_finish_handshake(struct region_conn *l)
 {
     l->link->frame_max = PEER_FRAME_MAX;
     if (l->out)
         peer_out_mark_up(l->out);
 }
 
-void region_conn_send(struct line *l, struct span frame)
+void region_conn_send(struct region_conn *l, struct span frame)
 {
     if (l->link->n && !l->link->broken)
         link_send(l->link, &(struct peer_frame){ PEER_REGION, .region = { frame } });
 }
 
-void region_conn_flush(struct line *l)
+void region_conn_flush(struct region_conn *l)
 {
     if (l->link->n && link_queued_bytes(l->link))
         link_flush(l->link);
 }
 
-size_t region_conn_queued_bytes(const struct line *l)
+size_t region_conn_queued_bytes(const struct region_conn *l)
 {
     return link_queued_bytes(l->link);
 }
 
-bool region_conn_is_mid_frame(const struct line *l)
+bool region_conn_has_partial_frame(const struct region_conn *l)
 {
     const struct link *k = l->link;
     return k->n && k->reader.part.len && !k->reader.taken &&
            loop_now_ms(k->n->loop) - k->read_ms < PEER_SILENCE_MS;
 }
 
-void region_conn_disconnect(struct line *l, const char *why)
+void region_conn_disconnect(struct region_conn *l, const char *why)
 {
     if (l->link->n)
         link_mark_broken(l->link, why);
 }
 
-int64_t region_conn_round_trip_us(const struct line *l)
+int64_t region_conn_round_trip_us(const struct region_conn *l)
 {
     return l->link->n ? tcp_round_trip_us(l->link->fd) : -1;
 }
@@ -98,7 +98,7 @@ void region_conn_on_connected(struct peer_out *o)
         n->state.replica->lines->up(n, o->line);
 }
 
-void region_conn_on_frame(struct node *n, struct line *l, const struct peer_frame *f)
+void region_conn_on_frame(struct node *n, struct region_conn *l, const struct peer_frame *f)
 {
     const struct region_conn_callbacks *e = n->state.replica->lines;
     if (f->type != PEER_REGION)
@@ -109,7 +109,7 @@ void region_conn_on_frame(struct node *n, struct line *l, const struct peer_fram
         e->frame(n, l, f->region.frame);
 }
 
-void region_conn_on_disconnected(struct node *n, struct line *l, const char *why)
+void region_conn_on_disconnected(struct node *n, struct region_conn *l, const char *why)
 {
     if (n->state.replica->lines && (l->owner || !l->out))
         n->state.replica->lines->down(n, l, why);

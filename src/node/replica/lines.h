@@ -12,7 +12,7 @@ struct link;
 struct node;
 struct peer_out;
 
-struct line {
+struct region_conn {
     void *owner; /* the caller's context; NULL for a newly accepted connection */
     struct link *link;
     struct peer_out *out; /* NULL for an incoming connection */
@@ -21,11 +21,11 @@ struct line {
 struct region_conn_callbacks {
     /* Called when an outgoing connection to another region is established. This side must send the
      * first frame. */
-    void (*up)(struct node *n, struct line *l);
-    void (*frame)(struct node *n, struct line *l, struct span frame);
+    void (*up)(struct node *n, struct region_conn *l);
+    void (*frame)(struct node *n, struct region_conn *l, struct span frame);
     /* Called when the connection fails or cannot be established. For an incoming connection, l is
      * freed after the call. */
-    void (*down)(struct node *n, struct line *l, const char *why);
+    void (*down)(struct node *n, struct region_conn *l, const char *why);
 };
 
 /* Sets the callbacks for connections to other regions. With NULL, events stop and incoming
@@ -35,19 +35,19 @@ bool region_conn_has_listener(const struct node *n); /* true if this member list
 
 /* Opens an outgoing connection to a member of another region. Returns NULL if url is not a valid
  * address. */
-struct line *region_conn_open(struct node *n, const char *url, void *owner);
+struct region_conn *region_conn_open(struct node *n, const char *url, void *owner);
 /* Sets the address for the next connection attempt. Returns false if url is not valid. */
-bool region_conn_set_address(struct line *l, const char *url);
-void region_conn_close(struct line *l); /* no more callbacks run for this connection */
+bool region_conn_set_address(struct region_conn *l, const char *url);
+void region_conn_close(struct region_conn *l); /* no more callbacks run for this connection */
 /* Completes the handshake: the connection stays open and may carry full-size frames. */
-void region_conn_finish_handshake(struct line *l);
+void region_conn_finish_handshake(struct region_conn *l);
 /* Queues a frame. It is sent by region_conn_flush, or at the end of the loop iteration. */
-void region_conn_send(struct line *l, struct span frame);
-void region_conn_flush(struct line *l);
-size_t region_conn_queued_bytes(const struct line *l);
+void region_conn_send(struct region_conn *l, struct span frame);
+void region_conn_flush(struct region_conn *l);
+size_t region_conn_queued_bytes(const struct region_conn *l);
 /* True if a long frame is still arriving and delays the frames behind it. */
-bool region_conn_is_mid_frame(const struct line *l);
+bool region_conn_has_partial_frame(const struct region_conn *l);
 /* Closes the socket; an outgoing connection then reconnects. The string `why` must outlive the
  * connection. */
-void region_conn_disconnect(struct line *l, const char *why);
-int64_t region_conn_round_trip_us(const struct line *l); /* -1 if unknown */
+void region_conn_disconnect(struct region_conn *l, const char *why);
+int64_t region_conn_round_trip_us(const struct region_conn *l); /* -1 if unknown */

@@ -14,7 +14,7 @@ static struct bench {
     struct loop_timer timer;
     struct node *caller, *called;
     char url[64];
-    struct line *out;
+    struct region_conn *out;
     unsigned ups, asked, answered, downs, lost;
     size_t large;
     bool late;
@@ -23,14 +23,14 @@ static struct bench {
 
 /* ---- callbacks that stand in for the region module ---- */
 
-static void on_up(struct node *n, struct line *l)
+static void on_up(struct node *n, struct region_conn *l)
 {
     EXPECT(n == b.caller && l == b.out);
     b.ups++;
     region_conn_send(l, SPAN("hello"));
 }
 
-static void on_frame(struct node *n, struct line *l, struct span frame)
+static void on_frame(struct node *n, struct region_conn *l, struct span frame)
 {
     static uint8_t large[LARGE];
     if (n == b.called) {
@@ -46,7 +46,7 @@ static void on_frame(struct node *n, struct line *l, struct span frame)
         region_conn_send(l, span_of(large, LARGE)); /* larger than the handshake frame limit */
 }
 
-static void on_down(struct node *n, struct line *l, const char *why)
+static void on_down(struct node *n, struct region_conn *l, const char *why)
 {
     EXPECT(why[0] && (l->owner || n == b.called));
     b.downs += n == b.caller;

@@ -221,7 +221,7 @@ static void answer_and_close(struct peer_in *i, const struct peer_frame *f)
 static void on_region(struct peer_in *i, const struct peer_frame *f)
 {
     if (!i->line.link)
-        i->line = (struct line){ .link = &i->link };
+        i->line = (struct region_conn){ .link = &i->link };
     region_conn_on_frame(i->p->n, &i->line, f);
     if (i->link.frame_max > PEER_GREETING_MAX)
         i->at_ms = INT64_MAX; /* accepted: no handshake timeout any more */

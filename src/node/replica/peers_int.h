@@ -74,7 +74,7 @@ struct peer_out {
     bool all_refused; /* every address tried in this round refused the connection */
     struct naming *naming;
     struct link link;      /* open in the states OUT_GREETING and OUT_UP */
-    struct line *line;     /* the connection to another region; NULL for a peer in our cluster */
+    struct region_conn *line; /* the connection to another region; NULL for a peer in our cluster */
     bool logged;           /* the failure to connect has been logged */
     unsigned refused;      /* why the peer refused us; 0 after a successful handshake */
     uint32_t refused_text; /* checksum of that refusal's text */
@@ -88,7 +88,7 @@ struct peer_in {
     uint64_t unpinned;
     /* Used if the peer belongs to another region; line.link is NULL for a peer in our own
      * cluster. */
-    struct line line;
+    struct region_conn line;
     struct link link;
 };
 
@@ -176,5 +176,5 @@ struct peer_frame auto_join_handle_request(struct node *n, const struct peer_aut
 /* ---- lines.c ---- */
 
 void region_conn_on_connected(struct peer_out *o);
-void region_conn_on_frame(struct node *n, struct line *l, const struct peer_frame *f);
-void region_conn_on_disconnected(struct node *n, struct line *l, const char *why);
+void region_conn_on_frame(struct node *n, struct region_conn *l, const struct peer_frame *f);
+void region_conn_on_disconnected(struct node *n, struct region_conn *l, const char *why);

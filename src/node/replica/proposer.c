@@ -162,8 +162,8 @@ static enum err propose(struct node *n, const struct request *r, struct proposal
         t->waiting++;
         p.note = t->ops->note ? t->ops->note(t, r) : NULL;
     }
-    if (p.planned &&
-        write_turn_hold(n, span_from(buf_all(&n->state.replica->commands), start), &p)) {
+    if (p.planned && write_turn_queue_if_blocked(
+                         n, span_from(buf_all(&n->state.replica->commands), start), &p)) {
         n->state.replica->commands.len = start;
     } else {
         store_space_charge_write_to_reserve(n, r);
@@ -257,7 +257,7 @@ enum err proposer_add_forwarded(struct node *n, struct span command, struct prop
         return ERR_NO_LEADER;
     if (replica_is_overloaded(n, false))
         return ERR_TOO_MANY_REQUESTS;
-    return write_turn_hold(n, command, &p) ? ERR_OK : add_command(n, command, p);
+    return write_turn_queue_if_blocked(n, command, &p) ? ERR_OK : add_command(n, command, p);
 }
 
 enum err proposer_add_released(struct node *n, struct span command, struct proposal p)
@@ -553,7 +553,7 @@ static void fail_invalidated(struct node *n)
         struct proposal p = n->state.replica->submitted.items[i];
         size_t end = n->state.replica->command_ends.items[i];
         if (p.refused ||
-            (!replica_is_leader(n) && (p.own || waiter_lacks_required_leader(n, p.waiter)))) {
+            (!replica_is_leader(n) && (p.own || waiter_required_leader_is_missing(n, p.waiter)))) {
             voids[n_void++] = p;
         } else {
             memmove(n->state.replica->commands.data + bytes,

@@ -44,7 +44,7 @@ struct reconfigure {
 
 /* ---- building the new membership ---- */
 
-void membership_builder_add(struct wanted *w, uint64_t id, unsigned votes,
+void membership_builder_add(struct membership_builder *w, uint64_t id, unsigned votes,
                             const struct peer_info *info)
 {
     votes &= RAFT_VOTER | RAFT_INVITED;
@@ -53,7 +53,7 @@ void membership_builder_add(struct wanted *w, uint64_t id, unsigned votes,
     w->ends[w->n++] = w->infos.len;
 }
 
-void membership_builder_finish(struct wanted *w)
+void membership_builder_finish(struct membership_builder *w)
 {
     for (size_t i = 0, start = 0; i < w->n; start = w->ends[i++])
         w->members[i].info = span_of(w->infos.data + start, w->ends[i] - start);
@@ -79,7 +79,8 @@ static bool url_is_valid(struct span url)
     return tcp_parse(text, &a, NULL) == ERR_OK;
 }
 
-static enum err build_with_added(struct node *n, struct reconfigure *x, struct wanted *w)
+static enum err build_with_added(struct node *n, struct reconfigure *x,
+                                 struct membership_builder *w)
 {
     const struct request *r = &x->request;
     size_t learners = 0;
@@ -142,7 +143,8 @@ static bool can_move_to(const struct node *n, uint64_t id, struct span url)
     return true;
 }
 
-static enum err build_with_changed(struct node *n, struct reconfigure *x, struct wanted *w)
+static enum err build_with_changed(struct node *n, struct reconfigure *x,
+                                   struct membership_builder *w)
 {
     const struct request *r = &x->request;
     const struct member *old = cluster_find_member(n, r->member.id);
@@ -305,7 +307,7 @@ const char *reconfigure_explain_refusal(const struct node *n, const struct reque
 
 /* ---- one attempt ---- */
 
-static enum err send_change(struct node *n, struct reconfigure *x, struct wanted *w)
+static enum err send_change(struct node *n, struct reconfigure *x, struct membership_builder *w)
 {
     struct proposal p = { .waiter = &x->waiter, .since_ms = loop_now_ms(n->loop) };
     uint64_t base = raft_members_digest(n->state.replica->raft);
@@ -375,7 +377,7 @@ bool reconfigure_request_undoes_pending_change(const struct node *n, const struc
 static enum err try_change(struct node *n, struct reconfigure *x)
 {
     enum request_type type = x->request.type;
-    struct wanted w = { .n = 0 };
+    struct membership_builder w = { .n = 0 };
     if (type == REQUEST_MEMBER_CANCEL)
         return cancel_change(n, x);
     if (n->state.replica->cluster.foreign)

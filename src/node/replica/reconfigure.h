@@ -19,16 +19,16 @@ struct node;
 struct request;
 
 /* A membership under construction. */
-struct wanted {
+struct membership_builder {
     struct raft_member members[RAFT_MEMBERS_MAX];
     size_t n;
     struct buf infos;
     size_t ends[RAFT_MEMBERS_MAX];
 };
-void membership_builder_add(struct wanted *w, uint64_t id, unsigned votes,
+void membership_builder_add(struct membership_builder *w, uint64_t id, unsigned votes,
                             const struct peer_info *info);
 void membership_builder_finish(
-    struct wanted *w); /* call after the last add; makes members[].info valid */
+    struct membership_builder *w); /* call after the last add; makes members[].info valid */
 
 /* The result of a membership request. `why` is a detailed error message or NULL, and `member` is
  * the id of the affected member. */

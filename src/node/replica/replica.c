@@ -33,7 +33,7 @@ uint64_t replica_leader_id(const struct node *n)
     return n->state.replica->update.leader;
 }
 
-bool replica_is_established_leader(const struct node *n)
+bool replica_is_caught_up_leader(const struct node *n)
 {
     return n->state.replica->counting;
 }

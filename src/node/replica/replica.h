@@ -22,9 +22,9 @@ struct txn;
 
 extern const struct subsystem replica_subsystem;
 
-/* True if this is the first start after the data directory was restored from a backup of `cluster`.
- * A backup that records no cluster id matches every cluster. */
-bool replica_was_just_restored_from_cluster(const struct node *n, uint64_t cluster);
+/* True if this is the first start after the data directory was restored from a backup of
+ * `backup_cluster_id`. A backup that records no cluster id matches every cluster. */
+bool replica_is_first_start_after_restore(const struct node *n, uint64_t backup_cluster_id);
 
 /* ---- writing and reading ---- */
 
@@ -107,7 +107,7 @@ void leasing_renew_lease(struct node *n, struct waiter *t, int64_t lease);
  * committed before this call. Without a quorum, that may never happen. Many callers share one read
  * index request. */
 uint64_t read_barrier_request(struct node *n);
-bool read_barrier_has_passed(const struct node *n, uint64_t fence);
+bool read_barrier_has_passed(const struct node *n, uint64_t barrier);
 /* True if this member is the leader and has applied everything that it knows to be committed. A
  * write then needs no read barrier. That is safe even if the member was deposed without knowing it,
  * because its write then cannot commit. */
@@ -123,7 +123,7 @@ bool replica_is_home_region_leader(const struct node *n);
 uint64_t replica_leader_id(const struct node *n); /* 0 if no leader is known */
 /* True if this node leads and has applied all entries of earlier terms. Only then does it track
  * lease deadlines. */
-bool replica_is_established_leader(const struct node *n);
+bool replica_is_caught_up_leader(const struct node *n);
 const struct cluster *replica_cluster(const struct node *n);
 /* Returns the highest committed index that is on this member's disk. Other members may have applied
  * more, even if this member is the leader; see replica_count_unapplied_entries. */

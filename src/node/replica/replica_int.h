@@ -236,7 +236,7 @@ enum err auto_join_start(struct node *n, const struct raft_member *members, size
                          uint64_t cluster, uint64_t self, char *why) MUST_CHECK;
 /* True if --auto-join is in progress, and every other initial member has replied that the cluster
  * does not exist yet. */
-bool auto_join_all_peers_are_new(const struct node *n);
+bool auto_join_no_peer_has_cluster(const struct node *n);
 
 /* ---- restored.c ---- */
 
@@ -278,9 +278,9 @@ void replica_check_for_stall(struct node *n);  /* called every second */
 /* ---- space.c ---- */
 
 void store_space_check_size_limit(struct node *n); /* called after entries were applied */
-/* Measures disk and store usage, and updates whether they count as full. `lacks_segment` is true if
- * no spare log segment could be allocated. */
-void store_space_update_usage(struct node *n, bool lacks_segment);
+/* Measures disk and store usage, and updates whether they count as full. `segment_alloc_failed` is
+ * true if no spare log segment could be allocated. */
+void store_space_update_usage(struct node *n, bool segment_alloc_failed);
 /* Counts appended log bytes, and checks free disk space after every SPACE_CHECK_BYTES. Call it
  * after each append to the log. */
 void store_space_add_log_bytes(struct node *n, size_t bytes);
@@ -288,7 +288,7 @@ void store_space_add_log_bytes(struct node *n, size_t bytes);
 bool store_space_is_exhausted(const struct node *n);
 /* True if the store exceeds its limit largely because of tombstones that only a later compaction
  * can free (kv_held_deletion_bytes). */
-bool store_is_full_of_deleted_data(const struct node *n);
+bool store_is_full_of_tombstones(const struct node *n);
 /* Returns the write's class, which decides whether a full store accepts it. Calls
  * space_reserve_classify_write unless the request is already classified. */
 struct request_reserve store_space_get_reserve_class(struct node *n, const struct request *r);

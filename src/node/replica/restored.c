@@ -124,11 +124,11 @@ static bool fits_initial_cluster(struct node *n, const struct membership *stored
     return fits;
 }
 
-bool replica_was_just_restored_from_cluster(const struct node *n, uint64_t cluster)
+bool replica_is_first_start_after_restore(const struct node *n, uint64_t backup_cluster_id)
 {
     const struct replica *r = n->state.replica;
     bool unknown = r->backup_cluster == UINT64_MAX;
-    return r->backup_cluster && (unknown || r->backup_cluster == cluster);
+    return r->backup_cluster && (unknown || r->backup_cluster == backup_cluster_id);
 }
 
 bool restored_dir_matches_options(struct node *n, const struct raft_start *start)

@@ -40,7 +40,7 @@ static int64_t counted_bytes(const struct node *n)
     return (int64_t)kv_used_bytes(n->machine.kv) - (int64_t)kv_held_deletion_bytes(n->machine.kv);
 }
 
-bool store_is_full_of_deleted_data(const struct node *n)
+bool store_is_full_of_tombstones(const struct node *n)
 {
     int64_t limit = replica_store_bytes_max(n), quota = n->params.quota_backend_bytes;
     if (quota && quota < limit)
@@ -164,14 +164,14 @@ void store_space_check_size_limit(struct node *n)
 
 /* Measures the disk and the store, and updates the "disk full" and "store full" states. A state
  * ends only when usage is some way below its limit, so that it does not flap. */
-void store_space_update_usage(struct node *n, bool lacks_segment)
+void store_space_update_usage(struct node *n, bool segment_alloc_failed)
 {
     struct replica *r = n->state.replica;
     struct space *s = &r->space;
     uint64_t free_bytes = storage_available_disk_bytes(r->storage);
     int64_t limit = r->store_bytes_max - (s->store_full ? r->store_bytes_max / 20 : 0);
     s->store_full = counted_bytes(n) > limit;
-    s->disk_low = s->log_blocked || lacks_segment ||
+    s->disk_low = s->log_blocked || segment_alloc_failed ||
                   free_bytes < (uint64_t)DISK_RESERVE_BYTES * (s->disk_low ? 2 : 1);
     s->quorum_low = replica_is_leader(n) && replica_full_disks_prevent_quorum(n);
     if (!transfer_is_loading_snapshot(n))

@@ -193,7 +193,7 @@ static bool establish_identity(struct node *n, struct raft_member *members, size
      * member with an empty log would start a cluster of its own. We recognize it by its cluster id,
      * which differs from the one that this member would have generated alone. */
     if (!n->params.initial_cluster[0] &&
-        n->header.cluster_id != new_cluster_id_from_sole_member(n->header.member_id))
+        n->header.cluster_id != new_cluster_id_for_single_member(n->header.member_id))
         *count = 0;
     return true;
 }
@@ -232,7 +232,7 @@ enum replica_start_result replica_load_or_join(struct node *n)
 bool replica_poll_join(struct node *n)
 {
     peers_flush(n);
-    n->state.replica->all_are_new = auto_join_all_peers_are_new(n);
+    n->state.replica->all_are_new = auto_join_no_peer_has_cluster(n);
     bool over = n->header.member_id || n->state.replica->all_are_new;
     if (over)
         peers_close(n);

@@ -208,7 +208,7 @@ static void trim(struct node *n, uint64_t from)
 /* Returns the revision of the last change to the cluster CA or the seal. */
 static int64_t credentials_revision(const struct node *n)
 {
-    static const enum keys_name keys[] = { KEYS_CLUSTER_CA, KEYS_SEAL, KEYS_SEAL_CONFIG };
+    static const enum keys_prefix_id keys[] = { KEYS_CLUSTER_CA, KEYS_SEAL, KEYS_SEAL_CONFIG };
     int64_t revision = 0;
     for (size_t i = 0; i < sizeof(keys) / sizeof(*keys); i++) {
         const struct kv_version *v = kv_get(n->machine.kv, keys_prefix(keys[i]), 0);

@@ -114,7 +114,7 @@ static void vote_on_clock(struct node *n)
             bases_ms[poll.n_bases++] = v->clock_base_ms;
         poll.electorate += v || can_be_asked(n, m->id) || n->machine.level >= MACHINE_LEVEL_VITALS;
     }
-    clock_update_verdict_from_poll(verdict, &poll);
+    clock_update_trust_from_peer_clocks(verdict, &poll);
     loop_anchor_wall(n->loop, verdict->majority_base_ms,
                      verdict->has_majority ? CLOCK_TOLERANCE_MS : 0);
     log_clock_state(n, poll.own_base_ms);

@@ -9,7 +9,7 @@ static void count_response(struct waiter *t)
     t->waiting--;
 }
 
-bool waiter_lacks_required_leader(const struct node *n, const struct waiter *t)
+bool waiter_required_leader_is_missing(const struct node *n, const struct waiter *t)
 {
     return t && t->needs_leader && cluster_is_leaderless(n);
 }

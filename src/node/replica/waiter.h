@@ -50,7 +50,7 @@ struct proposal_observer {
 };
 
 /* True if the waiter requires a leader and the cluster has had none for a while. t may be NULL. */
-bool waiter_lacks_required_leader(const struct node *n, const struct waiter *t);
+bool waiter_required_leader_is_missing(const struct node *n, const struct waiter *t);
 void waiter_deliver_reply(struct waiter *t, const struct reply *reply);
 void waiter_deliver_error(struct node *n, struct waiter *t, enum err e);
 void waiter_deliver_read_index(struct waiter *t, enum err e);

@@ -40,7 +40,7 @@ static bool must_wait(const struct node *n, const struct proposal *p)
            replica_is_leader(n);
 }
 
-bool write_turn_hold(struct node *n, struct span command, const struct proposal *p)
+bool write_turn_queue_if_blocked(struct node *n, struct span command, const struct proposal *p)
 {
     struct write_turns *t = &n->state.replica->turns;
     if (!must_wait(n, p) || (p->peer && !peers_connected(n, p->peer)))

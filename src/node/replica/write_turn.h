@@ -55,7 +55,7 @@ void write_turn_open(struct node *n);
 void write_turn_close(struct node *n);
 /* Holds back a planned write if it must wait for a turn to end or begin. Returns true in that case,
  * after saving the proposal and a copy of the command. */
-bool write_turn_hold(struct node *n, struct span command, const struct proposal *p);
+bool write_turn_queue_if_blocked(struct node *n, struct span command, const struct proposal *p);
 /* Ends and begins turns, and releases the writes that need not wait any longer. */
 void write_turn_advance(struct node *n);
 /* Sends TURN or TURN_END if it is due. Called after the pending proposals were submitted. */

@@ -62,8 +62,8 @@ void region_alarms_raise(struct region *r, enum alarm_kind kind, struct span reg
              slog_quote(arena_text(&r->n->turn, buf_all(&a->text))));
 }
 
-void region_alarms_mark_persistent(struct region *r, enum alarm_kind kind, struct span region,
-                                   struct span key, int64_t since_ms)
+void region_alarms_keep_until_key_deleted(struct region *r, enum alarm_kind kind,
+                                          struct span region, struct span key, int64_t since_ms)
 {
     struct raised *a = find_alarm(r, kind, region);
     if (!a)
@@ -107,7 +107,7 @@ static bool recent(const struct region *r, int64_t at_ms)
     return at_ms && region_now_ms(r) - at_ms < INCIDENT_MS;
 }
 
-static void check_health(struct region *r, struct span name, const struct verdict *v)
+static void check_health(struct region *r, struct span name, const struct smoothed_health *v)
 {
     const struct regions *regions = r->n->machine.regions;
     /* Raise no health alarm about our own region if it was removed from the federation. The alarm's
@@ -123,7 +123,7 @@ static void check_health(struct region *r, struct span name, const struct verdic
 
 /* Raises the alarm for two regions with different seal keys. The alarm names the region that cannot
  * decrypt its secrets. */
-static void raise_seal_alarm(struct region *r, const struct remote *x)
+static void raise_seal_alarm(struct region *r, const struct remote_region *x)
 {
     struct span self = regions_local_name(r->n->machine.regions);
     if (seal_is_unsealed(r->n))
@@ -141,11 +141,11 @@ static void raise_seal_alarm(struct region *r, const struct remote *x)
 
 /* Raises an alarm if a region can connect to us, but we cannot connect to it. Its heartbeats still
  * arrive then, but its records do not, because they use only the connection that we dial. */
-static void check_outbound(struct region *r, const struct remote *x)
+static void check_outbound(struct region *r, const struct remote_region *x)
 {
     const struct channel *c = &x->channel;
     if (remote_region_is_alive(r, x) && x->heard_ms - x->reached_ms > ONE_WAY_MS &&
-        !(c->up && region_conn_is_mid_frame(c->line)))
+        !(c->up && region_conn_has_partial_frame(c->line)))
         region_alarms_raise(
             r, TROUBLE_ONE_WAY, x->name,
             "%s sends heartbeats, but this region has been unable to connect to it and "
@@ -154,12 +154,12 @@ static void check_outbound(struct region *r, const struct remote *x)
             x->error[0] ? x->error : "no response");
 }
 
-static void check_remote(struct region *r, struct remote *x)
+static void check_remote(struct region *r, struct remote_region *x)
 {
     struct region_peer_status s = region_sync_get_peer_status(r->sync, x->name);
     const char *name = x->channel.name;
     int64_t silent_ms = region_now_ms(r) - x->heard_ms;
-    const struct remote *via = region_find_relay_to_target(r, x->name, 0);
+    const struct remote_region *via = region_find_relay_to_target(r, x->name, 0);
     if (region_find_index_by_name(region_active_table(r), x->name) < 0)
         return;
     if (x->refusal && x->refusal != FEED_REFUSED_NOT_READY)
@@ -250,7 +250,7 @@ static void check_flag_overrides(struct region *r)
 static void check_proposal(struct region *r)
 {
     const struct region_table *next = regions_proposed_table(r->n->machine.regions);
-    uint32_t awaited = regions_get_mask_of_missing_table_acks(r->n->machine.regions);
+    uint32_t awaited = regions_pending_table_ack_mask(r->n->machine.regions);
     const struct region_prefix_rule *target = &region_active_table(r)->target;
     if ((!awaited && !target->prefix.len) || !r->alarms.proposed_ms)
         r->alarms.proposed_ms = region_now_ms(r);

@@ -45,7 +45,7 @@ struct channel *region_channel_find_by_id(const struct region *r, uint64_t id)
     return NULL;
 }
 
-static void send_on(struct region *r, struct line *l, const struct feed_frame *f)
+static void send_on(struct region *r, struct region_conn *l, const struct feed_frame *f)
 {
     feed_encode_frame(f, &r->frame);
     r->n->metrics.region_sent_bytes += r->frame.len;
@@ -108,7 +108,7 @@ static void channel_up(struct region *r, struct channel *c)
     r->tick_ms = 0;
 }
 
-static void on_up(struct node *n, struct line *l)
+static void on_up(struct node *n, struct region_conn *l)
 {
     struct region *r = n->state.region;
     if (region_ping_find_by_conn(r, l)) {
@@ -149,7 +149,7 @@ static enum feed_refusal validate_hello(const struct region *r, const struct fee
     return span_equal(h->region, h->wanted) && !ours ? FEED_REFUSED_REGION : 0;
 }
 
-static void on_hello(struct region *r, struct line *l, const struct feed_hello *h)
+static void on_hello(struct region *r, struct region_conn *l, const struct feed_hello *h)
 {
     enum feed_refusal reason = validate_hello(r, h);
     if (reason) {
@@ -170,7 +170,7 @@ static void on_hello(struct region *r, struct line *l, const struct feed_hello *
     channel_up(r, c);
 }
 
-static bool on_hello_reply(struct region *r, struct remote *x, const struct feed_frame *f)
+static bool on_hello_reply(struct region *r, struct remote_region *x, const struct feed_frame *f)
 {
     if (f->type == FEED_REFUSE) {
         x->refusal = f->refuse.reason;
@@ -192,7 +192,7 @@ static bool on_hello_reply(struct region *r, struct remote *x, const struct feed
 
 /* ---- frames ---- */
 
-static bool dispatch_outbound(struct region *r, struct remote *x, const struct feed_frame *f)
+static bool dispatch_outbound(struct region *r, struct remote_region *x, const struct feed_frame *f)
 {
     switch ((int)f->type) {
     case FEED_BATCH:
@@ -272,7 +272,7 @@ static bool dispatch(struct region *r, struct channel *c, const struct feed_fram
     }
 }
 
-static void on_frame(struct node *n, struct line *l, struct span bytes)
+static void on_frame(struct node *n, struct region_conn *l, struct span bytes)
 {
     struct region *r = n->state.region;
     struct region_ping *probe = region_ping_find_by_conn(r, l);
@@ -285,13 +285,13 @@ static void on_frame(struct node *n, struct line *l, struct span bytes)
     else if (!l->owner && f.type == FEED_HELLO)
         on_hello(r, l, &f.hello);
     else if (l->owner && ((struct channel *)l->owner)->is_fallback)
-        fallback_on_frame(r, l->owner, &f);
+        fallback_conn_on_frame(r, l->owner, &f);
     else if (!l->owner || !dispatch(r, l->owner, &f))
         region_conn_disconnect(l, "it sent a frame out of place");
     region_schedule_work(r, 0);
 }
 
-static void on_down(struct node *n, struct line *l, const char *why)
+static void on_down(struct node *n, struct region_conn *l, const char *why)
 {
     struct region *r = n->state.region;
     struct region_ping *probe = region_ping_find_by_conn(r, l);
@@ -299,7 +299,7 @@ static void on_down(struct node *n, struct line *l, const char *why)
     if (probe) {
         region_ping_on_disconnect(probe, why);
     } else if (c && c->is_fallback) {
-        fallback_on_disconnect(r, c);
+        fallback_conn_on_disconnect(r, c);
     } else if (c && c->remote) {
         channel_down(r, c);
         remote_region_on_disconnect(r, c->remote, why);

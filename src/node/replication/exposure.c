@@ -29,7 +29,7 @@ static uint64_t highest_elsewhere(const struct region *r, struct span lost, uint
              most = 0;
     for (size_t i = 0; i < t->n_regions; i++) {
         struct span name = t->regions[i].name;
-        const struct remote *x = remote_region_find(r, name);
+        const struct remote_region *x = remote_region_find(r, name);
         uint64_t has = stable;
         if (span_equal(name, lost) || !region_is_in_replication_group(t, name, group))
             continue;

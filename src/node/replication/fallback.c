@@ -29,12 +29,12 @@ static struct fallback *find_or_open(struct region *r, struct span region, struc
     return b;
 }
 
-struct channel *fallback_choose(struct region *r, const struct region_info *region, uint32_t *tried,
-                                int64_t deadline_ms, bool *connecting)
+struct channel *fallback_conn_choose(struct region *r, const struct region_info *region,
+                                     uint32_t *tried_mask, int64_t deadline_ms, bool *connecting)
 {
     *connecting = false;
     for (size_t i = 0; i < region->n_urls; i++) {
-        if (*tried >> i & 1)
+        if (*tried_mask >> i & 1)
             continue;
         struct fallback *b = find_or_open(r, region->name, region->urls[i]);
         b->needed_ms = deadline_ms > b->needed_ms ? deadline_ms : b->needed_ms;
@@ -42,7 +42,7 @@ struct channel *fallback_choose(struct region *r, const struct region_info *regi
         /* Check the writer id, so that no request goes to a cluster that is on standby. */
         if (b->channel.current && b->channel.origin == region->origin &&
             region_conn_queued_bytes(b->channel.line) < PEER_QUEUE_BYTES_MAX) {
-            *tried |= UINT32_C(1) << i;
+            *tried_mask |= UINT32_C(1) << i;
             return &b->channel;
         }
     }
@@ -62,7 +62,7 @@ static void send_heartbeat(struct region *r, struct fallback *b)
                               &(struct feed_frame){ FEED_HEARTBEAT, .heartbeat = h });
 }
 
-void fallback_on_frame(struct region *r, struct channel *c, const struct feed_frame *f)
+void fallback_conn_on_frame(struct region *r, struct channel *c, const struct feed_frame *f)
 {
     struct fallback *b = (struct fallback *)c;
     c->heard_ms = region_now_ms(r);
@@ -84,7 +84,7 @@ void fallback_on_frame(struct region *r, struct channel *c, const struct feed_fr
     }
 }
 
-void fallback_on_disconnect(struct region *r, struct channel *c)
+void fallback_conn_on_disconnect(struct region *r, struct channel *c)
 {
     c->up = c->current = ((struct fallback *)c)->connecting = false;
     forwarded_requests_on_disconnect(r, c);
@@ -94,13 +94,13 @@ static void close_at(struct region *r, size_t at)
 {
     struct fallback *b = r->fallbacks.items[at];
     r->fallbacks.items[at] = r->fallbacks.items[--r->fallbacks.n];
-    fallback_on_disconnect(r, &b->channel);
+    fallback_conn_on_disconnect(r, &b->channel);
     if (b->channel.line)
         region_conn_close(b->channel.line);
     mem_free(&r->n->alloc, b, sizeof(*b));
 }
 
-void fallbacks_tick(struct region *r)
+void fallback_conns_tick(struct region *r)
 {
     int64_t now = region_now_ms(r);
     for (size_t i = r->fallbacks.n; i-- > 0;) {
@@ -109,7 +109,7 @@ void fallbacks_tick(struct region *r)
         if (now - b->needed_ms > IDLE_MS || (c->up && c->federation != region_federation_id(r))) {
             close_at(r, i);
         } else if (c->up && now - c->heard_ms > REGION_AWAY_MS &&
-                   !region_conn_is_mid_frame(c->line)) {
+                   !region_conn_has_partial_frame(c->line)) {
             region_conn_disconnect(c->line, "the member is silent");
         } else if (c->up && now - b->sent_ms >= HEARTBEAT_MS) {
             region_channel_check_protocol(r, c);
@@ -118,7 +118,7 @@ void fallbacks_tick(struct region *r)
     }
 }
 
-void fallbacks_close(struct region *r)
+void fallback_conns_close(struct region *r)
 {
     while (r->fallbacks.n)
         close_at(r, 0);

@@ -73,13 +73,13 @@ static struct region_health_status reported_health(uint8_t state, uint8_t fault)
                                                               : "it reports a fault" };
 }
 
-static struct region_health_status observe_health(const struct region *r, const struct remote *x,
-                                                  size_t place)
+static struct region_health_status observe_health(const struct region *r,
+                                                  const struct remote_region *x, size_t place)
 {
     const struct region_table *t = region_active_table(r);
     size_t voters = 1, missing = !remote_region_is_alive(r, x);
     for (size_t i = 0; i < r->remotes.n; i++) {
-        const struct remote *other = r->remotes.items[i];
+        const struct remote_region *other = r->remotes.items[i];
         if (other != x && remote_region_is_alive(r, other) && other->epoch == t->epoch) {
             voters++;
             missing += other->silences_s[place] >= REGION_AWAY_MS / 1000;
@@ -96,33 +96,34 @@ static struct region_health_status observe_health(const struct region *r, const 
 
 /* ---- smoothing, so that health does not flap ---- */
 
-void region_health_update(struct verdict *v, struct region_health_status found, int64_t now_ms)
+void region_health_update_smoothed(struct smoothed_health *v, struct region_health_status observed,
+                                   int64_t now_ms)
 {
     enum region_health was = v->standing.health;
-    bool serves = found.health <= REGION_IS_DEGRADED;
-    if (found.health != v->found)
+    bool serves = observed.health <= REGION_IS_DEGRADED;
+    if (observed.health != v->found)
         v->found_ms = now_ms;
-    v->found = found.health;
-    if (v->served && found.health == REGION_IS_DOWN && was != REGION_IS_DOWN)
+    v->found = observed.health;
+    if (v->served && observed.health == REGION_IS_DOWN && was != REGION_IS_DOWN)
         v->not_before_ms = now_ms + DOWN_MS_MIN;
     if (v->served && !serves && v->not_before_ms < now_ms + BETTER_AFTER_MS)
         v->not_before_ms = now_ms + BETTER_AFTER_MS;
-    int64_t needed_ms = found.health > was ? DEGRADED_AFTER_MS : BETTER_AFTER_MS;
+    int64_t needed_ms = observed.health > was ? DEGRADED_AFTER_MS : BETTER_AFTER_MS;
     if (serves && now_ms < v->not_before_ms)
         v->standing =
             (struct region_health_status){ REGION_IS_RECOVERING, "it has just come back" };
     else if (serves && (!v->served || was > REGION_IS_DEGRADED))
         v->standing = (struct region_health_status){ REGION_IS_UP, "" };
-    else if (!serves || found.health == was || now_ms - v->found_ms >= needed_ms)
-        v->standing = found;
+    else if (!serves || observed.health == was || now_ms - v->found_ms >= needed_ms)
+        v->standing = observed;
     v->served |= serves;
 }
 
-static void update_and_log(struct region *r, struct verdict *v, struct span name,
+static void update_and_log(struct region *r, struct smoothed_health *v, struct span name,
                            struct region_health_status s)
 {
-    struct verdict before = *v;
-    region_health_update(v, s, region_now_ms(r));
+    struct smoothed_health before = *v;
+    region_health_update_smoothed(v, s, region_now_ms(r));
     if (before.served && v->standing.health != before.standing.health)
         slog(SLOG_WARN, "the health of a region has changed", "region=%.*s health=%s reason=%s",
              SPAN_ARG(name), names[v->standing.health], slog_quote(v->standing.reason));
@@ -130,7 +131,8 @@ static void update_and_log(struct region *r, struct verdict *v, struct span name
 
 /* True if a healthy region reports that it is catching up, but only to copy a newly shared prefix.
  * Clients continue to be sent to such a region. */
-static bool joins_a_prefix(const struct verdict *v, uint8_t state, struct region_health_status s)
+static bool joins_a_prefix(const struct smoothed_health *v, uint8_t state,
+                           struct region_health_status s)
 {
     return v->served && v->standing.health <= REGION_IS_DEGRADED && state == FEED_JOINING &&
            s.health == REGION_IS_RECOVERING;
@@ -152,7 +154,7 @@ void region_health_tick(struct region *r)
     if (!joins_a_prefix(&r->verdict, r->state, s))
         update_and_log(r, &r->verdict, region_own_name(r), s);
     for (size_t i = 0; i < t->n_regions; i++) {
-        struct remote *x = remote_region_find(r, t->regions[i].name);
+        struct remote_region *x = remote_region_find(r, t->regions[i].name);
         if (x && !joins_a_prefix(&x->verdict, x->state, s = observe_health(r, x, i)))
             update_and_log(r, &x->verdict, x->name, s);
     }
@@ -161,12 +163,12 @@ void region_health_tick(struct region *r)
 struct region_health_status region_health_status(const struct node *n, struct span name)
 {
     const struct region *r = n->state.region;
-    const struct remote *x = remote_region_find(r, name);
+    const struct remote_region *x = remote_region_find(r, name);
     bool listed =
         x && region_active_table(r) && region_find_index_by_name(region_active_table(r), name) >= 0;
-    const struct verdict *v = listed                                 ? &x->verdict
-                              : span_equal(name, region_own_name(r)) ? &r->verdict
-                                                                     : NULL;
+    const struct smoothed_health *v = listed                                 ? &x->verdict
+                                      : span_equal(name, region_own_name(r)) ? &r->verdict
+                                                                             : NULL;
     return v && v->standing.reason
                ? v->standing
                : (struct region_health_status){ REGION_IS_DOWN, "it is not known yet" };

@@ -32,7 +32,7 @@ uint64_t region_local_staleness_ms(struct node *n)
 static bool is_behind(const struct region *r)
 {
     for (size_t i = 0; !r->verdict.served && i < r->remotes.n; i++) {
-        const struct remote *x = r->remotes.items[i];
+        const struct remote_region *x = r->remotes.items[i];
         if (!x->ever_heard && !x->error[0] && region_now_ms(r) - x->heard_ms <= REGION_AWAY_MS)
             return true;
         for (size_t k = 0; remote_region_is_alive(r, x) && k < x->groups.n; k++)
@@ -91,7 +91,7 @@ static void send_progress_of_others(struct region *r, struct channel *c)
 {
     const struct region_table *t = region_active_table(r);
     for (size_t i = 0; regions_are_all_upgraded(r->n->machine.regions) && i < t->n_regions; i++) {
-        const struct remote *x =
+        const struct remote_region *x =
             c->unheard >> i & 1 ? remote_region_find(r, t->regions[i].name) : NULL;
         for (size_t k = 0; remote_region_is_alive(r, x) && k < x->groups.n; k++) {
             const struct progress *p = &x->groups.items[k];
@@ -116,7 +116,7 @@ static void send_gossip(struct region *r, struct channel *c)
         r, c, &(struct feed_frame){ FEED_TABLE, .table = { buf_all(&r->scratch) } });
 }
 
-uint64_t region_count_refused_requests(const struct region *r)
+uint64_t region_count_requests_refused_by_partition(const struct region *r)
 {
     const struct metrics *m = &r->n->metrics;
     return r->refused + m->region_writes_fenced + m->region_sessions_refused;
@@ -136,13 +136,13 @@ void region_heartbeat_send(struct region *r, struct channel *c)
         .state = r->state,
         .fault = r->fault,
         .drills = region_partition_drill_is_active(r),
-        .refused = region_count_refused_requests(r),
+        .refused = region_count_requests_refused_by_partition(r),
         .takes_homes = n->params.region_failover_seconds != 0,
     };
     if (!c->member && standby_mode_is_on(r)) {
         h.age_ms = REGION_NEVER_MS;
         h.origin = 0;
-        h.fault = (uint8_t)standby_get_replication_error_code(r);
+        h.fault = (uint8_t)standby_get_refusal_reason(r);
     }
     bool speaks = !c->member && !h.drills && !c->drills && h.age_ms <= REGION_AWAY_MS;
     if (speaks)
@@ -169,9 +169,9 @@ void region_heartbeat_send(struct region *r, struct channel *c)
  * ignore them. While our outbound connection to a region works, we ignore its inbound connections.
  * They come from different members, whose reports could make the region's state flip back and
  * forth. */
-static struct remote *represented_region(const struct region *r, const struct channel *c)
+static struct remote_region *represented_region(const struct region *r, const struct channel *c)
 {
-    struct remote *x = c->member ? NULL : remote_region_find(r, span_text(c->name));
+    struct remote_region *x = c->member ? NULL : remote_region_find(r, span_text(c->name));
     if (x && !c->remote && x->channel.current &&
         region_now_ms(r) - x->channel.heard_ms < PREFERRED_MS)
         return NULL;
@@ -220,7 +220,7 @@ static void on_member_heartbeat(struct region *r, struct channel *c, const struc
     c->refused = h->refused;
 }
 
-static void on_region_heartbeat(struct region *r, const struct channel *c, struct remote *x,
+static void on_region_heartbeat(struct region *r, const struct channel *c, struct remote_region *x,
                                 const struct feed_heartbeat *h)
 {
     struct span silences = h->silences;
@@ -280,7 +280,7 @@ void region_heartbeat_on_frame(struct region *r, struct channel *c, const struct
     if (h->age_ms > REGION_AWAY_MS || is_empty_cluster(r, c, h))
         return;
     c->fresh_ms = region_now_ms(r);
-    struct remote *x = represented_region(r, c);
+    struct remote_region *x = represented_region(r, c);
     if (!c->member && (h->drills || region_partition_drill_is_active(r))) {
         /* A drill simulates a partition, so treat the peer as unreachable. The connection stays
          * open, because the drill's report needs it. */
@@ -302,7 +302,7 @@ static void update_staleness(const struct region *r, struct progress *p)
     if (region_last_applied(r, p->group, last.origin) >= last.number)
         p->complete_ms = p->told_ms;
     else if (region_last_applied(r, p->group, p->awaited.origin) >=
-             region_required_record_for_dependency(s, p->group, p->awaited))
+             region_resolve_dependency_record_number(s, p->group, p->awaited))
         p->complete_ms = p->awaited_ms;
     else
         return;
@@ -310,7 +310,8 @@ static void update_staleness(const struct region *r, struct progress *p)
     p->awaited_ms = p->told_ms;
 }
 
-static struct progress *find_or_add_progress(struct region *r, struct remote *x, uint32_t group)
+static struct progress *find_or_add_progress(struct region *r, struct remote_region *x,
+                                             uint32_t group)
 {
     if (!remote_region_find_progress(x, group))
         VEC_PUSH(&x->groups, &r->n->alloc, ((struct progress){ .group = group }));
@@ -321,7 +322,7 @@ void region_on_progress_frame(struct region *r, const struct channel *c,
                               const struct feed_progress *f)
 {
     const struct region_table *t = region_active_table(r);
-    struct remote *x = remote_region_find(r, f->region);
+    struct remote_region *x = remote_region_find(r, f->region);
     if (!x || !t || !c->current || !c->clock_ms || !region_channel_is_trusted(r, c) ||
         f->group > UINT32_MAX || f->age_ms >= REGION_NEVER_MS ||
         !region_is_in_replication_group(t, x->name, (uint32_t)f->group) ||
@@ -340,7 +341,7 @@ void region_on_version_vector_frame(struct region *r, struct channel *c,
                                     const struct feed_vector *v)
 {
     const struct region_table *t = region_active_table(r);
-    struct remote *x = c->current ? represented_region(r, c) : NULL;
+    struct remote_region *x = c->current ? represented_region(r, c) : NULL;
     struct span in = v->vector;
     struct region_vector has;
     if (!x || !t || v->group > UINT32_MAX ||
@@ -367,7 +368,7 @@ void region_on_version_vector_frame(struct region *r, struct channel *c,
  * removed or unreachable, or may be a restored cluster at an unlisted address. */
 static void evaluate_gossip(struct region *r, struct channel *c)
 {
-    const struct remote *x = remote_region_find(r, span_text(c->name));
+    const struct remote_region *x = remote_region_find(r, span_text(c->name));
     bool news = false;
     c->word_due = false;
     if (!c->word.len)

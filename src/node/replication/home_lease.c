@@ -73,7 +73,7 @@ static bool failover_is_recorded(const struct region *r)
 /* Records in the store whether any region uses automatic failover. Runs on the leader. A home
  * region that restarts during a partition needs this flag, because it cannot ask the other
  * regions. */
-void home_lease_store_auto_failover_flag(struct region *r)
+void home_lease_persist_auto_failover_setting(struct region *r)
 {
     const struct region_table *table = region_active_table(r);
     bool automatic = any_region_takes_homes(r);
@@ -104,7 +104,7 @@ static bool awaits_rollback_check(struct region *r)
     bool starting = !r->first_tick_ms || region_now_ms(r) - r->first_tick_ms < FIRST_CONTACT_MS;
     bool awaits = false;
     for (size_t i = 0; i < r->remotes.n; i++) {
-        struct remote *x = r->remotes.items[i];
+        struct remote_region *x = r->remotes.items[i];
         if (x->saw_no_rollback || region_find_index_by_name(region_active_table(r), x->name) < 0)
             continue;
         x->saw_no_rollback = x->ever_heard && !region_sync_peer_is_ahead(r->sync, x->name);
@@ -235,7 +235,7 @@ void home_lease_on_request(struct region *r, struct channel *c, const struct fee
 void home_lease_on_grant(struct region *r, const struct channel *c, const struct feed_grant *g)
 {
     struct home_lease *l = &r->home_lease;
-    struct remote *x = c->member ? NULL : remote_region_find(r, span_text(c->name));
+    struct remote_region *x = c->member ? NULL : remote_region_find(r, span_text(c->name));
     int64_t now = loop_lasting_ms();
     follow_homes(r);
     if (!x || !x->ever_heard || !l->homes || !region_channel_is_trusted(r, c) ||

@@ -81,7 +81,7 @@ void data_loss_detect(struct region *r)
         data_loss_record_event(r, LOSS_ROLLED_BACK, region_own_name(r), 0);
     r->alarms.forked = forked;
     for (size_t i = 0; i < r->remotes.n; i++) {
-        struct remote *x = r->remotes.items[i];
+        struct remote_region *x = r->remotes.items[i];
         struct region_peer_status s = region_sync_get_peer_status(r->sync, x->name);
         if (s.lost > x->lost)
             data_loss_record_event(r, LOSS_LOST, x->name, s.lost);
@@ -92,14 +92,14 @@ void data_loss_detect(struct region *r)
     }
 }
 
-bool region_delay_new_table_for_data_loss_alarm(struct region *r, struct span gossip)
+bool region_gossip_needs_data_loss_alarm(struct region *r, struct span gossip)
 {
     const struct region_table *own = region_active_table(r);
     uint64_t origin = regions_local_writer_id(r->n->machine.regions);
     struct region_table t, next;
     if (!own || !regions_gossip_decode_tables(gossip, &r->n->turn, &t, &next) ||
         t.epoch <= own->epoch || region_find_by_writer_id(&t, origin) >= 0 ||
-        !region_sync_new_table_would_undo_deletions(r->sync, gossip) ||
+        !region_sync_gossip_would_resurrect_keys(r->sync, gossip) ||
         kv_get(r->n->machine.kv, key_of(r, LOSS_FORGOTTEN, region_own_name(r)), 0))
         return false;
     data_loss_record_event(r, LOSS_FORGOTTEN, region_own_name(r), 0);
@@ -120,7 +120,8 @@ static void put_alarm(struct node *n, struct txn *t, struct span key, enum data_
     txn_put(t, key, &value);
 }
 
-void region_report_lost_override(struct node *n, struct txn *t, struct span key, bool deleted)
+void region_raise_lost_flag_override_alarm(struct node *n, struct txn *t, struct span key,
+                                           bool deleted)
 {
     struct span flag = span_from(key, keys_prefix(KEYS_FLAG).len);
     const char *text = arena_format(
@@ -172,7 +173,7 @@ static bool raise_stored(void *context, struct span key, const struct kv_version
     if (span_u8(&text, &loss) && loss < LOSSES && span_whole(&text, &wall_ms) &&
         span_sized(&text, REGION_NAME_MAX, &region)) {
         region_alarms_raise(context, alarm_of[loss], region, "%.*s", SPAN_ARG(text));
-        region_alarms_mark_persistent(context, alarm_of[loss], region, key, wall_ms);
+        region_alarms_keep_until_key_deleted(context, alarm_of[loss], region, key, wall_ms);
     }
     return true;
 }

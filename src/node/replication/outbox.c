@@ -197,22 +197,23 @@ enum spool_read outbox_read_records(struct outbox *o, uint32_t group, struct reg
 }
 
 bool outbox_get_chain_hash(struct outbox *o, const struct region_state *state, uint32_t group,
-                           struct region_record_id at, uint64_t *chain)
+                           struct region_record_id record, uint64_t *chain)
 {
-    const struct outbox_stream *s = find(o, group, at.origin);
+    const struct outbox_stream *s = find(o, group, record.origin);
     struct span entries;
     size_t count;
     *chain = 0;
-    if (!at.number)
+    if (!record.number)
         return true;
-    if (at.number == region_vector_get(region_applied_version_vector(state, group), at.origin)) {
-        *chain = region_get_hash_of_applied_records(state, group, at.origin);
+    if (record.number ==
+        region_vector_get(region_applied_version_vector(state, group), record.origin)) {
+        *chain = region_get_applied_chain_hash(state, group, record.origin);
         return true;
     }
     if (!s)
         return false;
-    spool_load_block_synchronously(s->chains, at.number + 1);
-    return spool_read(s->chains, at.number + 1, &entries, &count) == SPOOL_READY &&
+    spool_load_block_synchronously(s->chains, record.number + 1);
+    return spool_read(s->chains, record.number + 1, &entries, &count) == SPOOL_READY &&
            span_u64(&entries, chain);
 }
 

@@ -50,11 +50,11 @@ void outbox_trim(struct outbox *o, const struct region_state *state,
 enum spool_read outbox_read_records(struct outbox *o, uint32_t group, struct region_record_id from,
                                     struct span *records, size_t *count);
 /*
- * Gets the cumulative hash of a writer's records up to `at`, reading the disk synchronously if
+ * Gets the cumulative hash of a writer's records up to `record`, reading the disk synchronously if
  * needed. Returns false if the hash is no longer stored.
  */
 bool outbox_get_chain_hash(struct outbox *o, const struct region_state *state, uint32_t group,
-                           struct region_record_id at, uint64_t *chain);
+                           struct region_record_id record, uint64_t *chain);
 /* Returns the number of the first stored record after `after`, or 0. */
 uint64_t outbox_next_record_number(const struct outbox *o, uint32_t group,
                                    struct region_record_id after);

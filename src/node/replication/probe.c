@@ -9,7 +9,7 @@ enum {
 };
 
 struct region_ping {
-    struct line *line;
+    struct region_conn *line;
     char url[REGION_URL_MAX + 1];
     char error[FEED_TEXT_MAX + 1]; /* the last error that was logged */
     int64_t asked_ms, answered_until_ms;
@@ -36,7 +36,7 @@ bool region_ping_address(struct node *n, struct span url)
     return region_now_ms(r) < p->answered_until_ms;
 }
 
-struct region_ping *region_ping_find_by_conn(const struct region *r, const struct line *l)
+struct region_ping *region_ping_find_by_conn(const struct region *r, const struct region_conn *l)
 {
     for (size_t i = 0; i < r->probes.n; i++)
         if (r->probes.items[i]->line == l)

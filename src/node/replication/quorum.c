@@ -27,7 +27,7 @@ struct poll {
 
 static uint64_t connection_id(void *context, struct span region)
 {
-    const struct remote *x = remote_region_find(context, region);
+    const struct remote_region *x = remote_region_find(context, region);
     return x && x->channel.current ? x->channel.id : 0;
 }
 
@@ -39,15 +39,16 @@ static void send_poll(void *context, struct span region, const struct region_pol
 }
 
 struct region_quorum_request *
-region_quorum_request_open(struct node *n, uint32_t group, struct region_quorum_requirement need,
-                           const uint8_t *request, region_quorum_callback *next, void *context)
+region_quorum_request_open(struct node *n, uint32_t group,
+                           struct region_quorum_requirement requirement, const uint8_t *request_id,
+                           region_quorum_callback *callback, void *context)
 {
     struct region *r = n->state.region;
     struct region_voters voters = { r, connection_id, send_poll, &r->last_id };
     struct region_quorum_request *q = mem_alloc(&n->alloc, sizeof(*q));
-    *q = (struct region_quorum_request){
-        region_quorum_open(r->sync, &voters, group, need, request, region_now_ms(r)), next, context
-    };
+    *q = (struct region_quorum_request){ region_quorum_open(r->sync, &voters, group, requirement,
+                                                            request_id, region_now_ms(r)),
+                                         callback, context };
     VEC_PUSH(&r->quorums, &n->alloc, q);
     region_schedule_work(r, 0);
     return q;
@@ -71,10 +72,11 @@ bool region_may_lack_quorum_writes(const struct node *n, struct span key)
     if (!n->machine.region || !regions_current_table(n->machine.regions))
         return false;
     uint32_t group = region_get_key_placement(n->machine.regions, key).group;
-    return !region_has_all_quorum_writes_of_old_home(n->state.region->sync, group);
+    return !region_is_caught_up_after_failover(n->state.region->sync, group);
 }
 
-void replication_on_quorum_vote(struct region *r, const struct remote *x, const struct feed_vote *v)
+void replication_on_quorum_vote(struct region *r, const struct remote_region *x,
+                                const struct feed_vote *v)
 {
     for (size_t i = 0; !transfer_is_loading_snapshot(r->n) && i < r->quorums.n; i++)
         region_quorum_on_vote(r->quorums.items[i]->quorum, x->name, v->id, v->heads);
@@ -86,7 +88,7 @@ static void step_request(struct region *r, struct region_quorum_request *q)
     bool failed = next == REGION_QUORUM_UNREACHABLE || next == REGION_QUORUM_UNKNOWN;
     r->n->metrics.region_quorums_failed += failed;
     r->n->metrics.region_quorums_early +=
-        next == REGION_QUORUM_RUN && region_quorum_request_ran_without_catch_up(q->quorum);
+        next == REGION_QUORUM_RUN && region_quorum_skipped_catch_up(q->quorum);
     r->refused += failed;
     if (next == REGION_QUORUM_LINGER)
         region_schedule_work(r, LINGER_MS);
@@ -135,7 +137,7 @@ static bool try_finish_poll(struct region *r, const struct poll *p)
     struct region_poll asked = { p->id, p->epoch, p->group, buf_all(&p->heads) };
     buf_reset(&r->scratch);
     if (!region_channel_is_trusted(r, c) ||
-        !region_try_answer_quorum_poll(r->sync, span_text(c->name), &asked, &r->scratch))
+        !region_try_vote_on_quorum_request(r->sync, span_text(c->name), &asked, &r->scratch))
         return false;
     region_channel_send_frame(
         r, c, &(struct feed_frame){ FEED_VOTE, .vote = { p->id, buf_all(&r->scratch) } });

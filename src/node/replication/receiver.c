@@ -22,7 +22,7 @@ struct stream_receiver {
     uint32_t group;
     /* The stream's writer id and, if that id is retired, the number of its final record. */
     uint64_t origin, last;
-    struct remote *source;
+    struct remote_region *source;
     uint64_t id;
     /* The received records that are not proposed yet, starting at offset `head`. Each entry has
      * three parts: the cumulative hash of all earlier records, the record's length, and its
@@ -70,7 +70,7 @@ static void send_subscribe(struct region *r, const struct stream_receiver *in, i
                                   &(struct feed_frame){ FEED_SUBSCRIBE, .subscribe = s });
 }
 
-static void switch_source(struct region *r, struct stream_receiver *in, struct remote *x)
+static void switch_source(struct region *r, struct stream_receiver *in, struct remote_region *x)
 {
     if (x == in->source)
         return;
@@ -85,7 +85,7 @@ static void choose_source(struct region *r, struct stream_receiver *in)
 {
     const struct region_table *t = region_active_table(r);
     struct region_offer offers[REGIONS_MAX];
-    struct remote *remotes[REGIONS_MAX];
+    struct remote_region *remotes[REGIONS_MAX];
     int writer = region_find_by_writer_id(t, in->origin);
     struct region_relay_candidates c = {
         .hubs = r->n->params.region_hubs,
@@ -95,11 +95,11 @@ static void choose_source(struct region *r, struct stream_receiver *in)
         .source = -1,
         .received = in->received,
         .last = in->last,
-        .busy =
-            queued(in).len || (in->source && region_conn_is_mid_frame(in->source->channel.line)),
+        .busy = queued(in).len ||
+                (in->source && region_conn_has_partial_frame(in->source->channel.line)),
     };
     for (size_t i = 0; i < t->n_regions; i++) {
-        struct remote *x = remote_region_find(r, t->regions[i].name);
+        struct remote_region *x = remote_region_find(r, t->regions[i].name);
         if (!x)
             continue;
         bool usable = x->channel.current && region_sync_may_receive(r->sync, x->name, in->group);
@@ -114,7 +114,7 @@ static void choose_source(struct region *r, struct stream_receiver *in)
     switch_source(r, in, chosen < 0 ? NULL : remotes[chosen]);
 }
 
-void stream_receivers_on_disconnect(struct region *r, const struct remote *x)
+void stream_receivers_on_disconnect(struct region *r, const struct remote_region *x)
 {
     for (size_t i = 0; i < r->intakes.all.n; i++)
         if (r->intakes.all.items[i]->source == x)
@@ -136,8 +136,8 @@ static void add_receiver(struct region *r, uint32_t group, uint64_t origin, uint
                                     .last = last,
                                     .logged = applied,
                                     .received = applied,
-                                    .chain = region_get_hash_of_applied_records(m->region, group,
-                                                                                origin) };
+                                    .chain =
+                                        region_get_applied_chain_hash(m->region, group, origin) };
     buf_open(&in->queue, &r->n->alloc);
     VEC_PUSH(&r->intakes.all, &r->n->alloc, in);
 }
@@ -182,8 +182,8 @@ void stream_receivers_tick(struct region *r)
 
 /* ---- incoming frames ---- */
 
-static struct stream_receiver *find_subscription(const struct region *r, const struct remote *x,
-                                                 uint64_t id)
+static struct stream_receiver *find_subscription(const struct region *r,
+                                                 const struct remote_region *x, uint64_t id)
 {
     for (size_t i = 0; !r->intakes.stale && i < r->intakes.all.n; i++)
         if (r->intakes.all.items[i]->id == id && r->intakes.all.items[i]->source == x)
@@ -191,7 +191,7 @@ static struct stream_receiver *find_subscription(const struct region *r, const s
     return NULL;
 }
 
-void stream_receiver_on_records_missing(struct region *r, struct remote *x, uint64_t id)
+void stream_receiver_on_records_missing(struct region *r, struct remote_region *x, uint64_t id)
 {
     struct stream_receiver *in = find_subscription(r, x, id);
     if (!in)
@@ -202,7 +202,7 @@ void stream_receiver_on_records_missing(struct region *r, struct remote *x, uint
     r->sync_due = true;
 }
 
-void stream_receiver_on_batch(struct region *r, struct remote *x, const struct feed_batch *b)
+void stream_receiver_on_batch(struct region *r, struct remote_region *x, const struct feed_batch *b)
 {
     struct stream_receiver *in = find_subscription(r, x, b->id);
     struct span records, record;
@@ -228,7 +228,7 @@ void stream_receiver_on_batch(struct region *r, struct remote *x, const struct f
     for (; feed_next_record(&records, &record); in->received++) {
         buf_u64(&in->queue, in->chain);
         feed_append_record(record, &in->queue);
-        in->chain = region_extend_hash_chain(in->chain, record);
+        in->chain = region_extend_chain_hash(in->chain, record);
     }
 }
 
@@ -298,7 +298,7 @@ static bool may_propose(struct region *r, struct stream_receiver *in, uint64_t c
         .proposed = r->intakes.proposer.waiter.waiting ? last_logged : NULL,
         .context = r,
     };
-    switch (region_admit_remote_record_to_raft_log(r->n->machine.region, &a)) {
+    switch (region_may_propose_remote_record(r->n->machine.region, &a)) {
     case REGION_PROPOSE:
         return has_space(r) || pause_for(in, TROUBLE_NO_SPACE, 0);
     case REGION_WAIT_RELEASE:
@@ -330,8 +330,8 @@ static bool is_emergency(struct region *r, const struct region_record *rec)
         if (op->kind == REGION_OP_USER || op->kind == REGION_OP_ROLE ||
             (op->kind == REGION_OP_DELETE && space_reserve_delete_may_revoke_access(op->put.key)) ||
             (op->kind == REGION_OP_PUT &&
-             space_reserve_put_may_disable_or_revoke(r->n->machine.kv, op->put.key, op->put.value,
-                                                     &r->arena)))
+             space_reserve_put_may_be_essential(r->n->machine.kv, op->put.key, op->put.value,
+                                                &r->arena)))
             return true;
     return false;
 }
@@ -466,7 +466,7 @@ size_t stream_receivers_queued_bytes(const struct region *r)
     return bytes;
 }
 
-int64_t stream_receivers_max_future_timestamp_ms(struct region *r)
+int64_t stream_receivers_newest_deferred_record_ms(struct region *r)
 {
     uint64_t newest = 0;
     for (size_t i = 0; i < r->intakes.all.n; i++) {

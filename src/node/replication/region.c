@@ -25,20 +25,20 @@ uint64_t region_federation_id(const struct region *r)
 
 enum err region_propose_command(struct region *r, const struct region_command *c, struct waiter *t)
 {
-    if (c->kind == REGION_DO_GOSSIP && region_delay_new_table_for_data_loss_alarm(r, c->bytes))
+    if (c->kind == REGION_DO_GOSSIP && region_gossip_needs_data_loss_alarm(r, c->bytes))
         return ERR_REGION_PENDING;
     return replica_propose(r->n, &(struct request){ .type = REQUEST_REGION, .region = *c }, t, 0);
 }
 
 enum err region_propose_command_with_cluster_id(struct region *r, struct region_command c,
-                                                uint64_t federation, struct waiter *t)
+                                                uint64_t federation_id, struct waiter *t)
 {
     if (standby_mode_is_on(r))
         return ERR_REGION_STANDBY;
     if (c.kind == REGION_DO_GOSSIP)
         c.number = region_sync_find_possibly_diverged_groups(r->sync, c.bytes);
     c.cluster = r->n->header.cluster_id;
-    c.proof = secrets_seal_key_fingerprint(r->n, federation);
+    c.proof = secrets_seal_key_fingerprint(r->n, federation_id);
     /* A seal key fingerprint of 0 means "unknown" and passes every check. But regions that have a
      * seal key must refuse a joining cluster that has none. Such a cluster therefore sends 1, which
      * matches no key. */
@@ -75,7 +75,7 @@ static void sync_propose(void *context, const struct region_command *c)
 static void sync_send_request(void *context, struct span region, struct span question)
 {
     struct region *r = context;
-    struct remote *x = remote_region_find(r, region);
+    struct remote_region *x = remote_region_find(r, region);
     if (x && x->channel.up)
         region_channel_send_frame(r, &x->channel,
                                   &(struct feed_frame){ FEED_QUESTION, .question = { question } });
@@ -93,7 +93,7 @@ static void update_sync_metrics(struct region *r)
 {
     struct region_sync_status s = region_sync_status(r->sync);
     uint64_t more = s.comparisons + s.repairs - r->synced.comparisons - r->synced.repairs;
-    struct remote *x = more ? remote_region_find(r, span_text(r->sync_source)) : NULL;
+    struct remote_region *x = more ? remote_region_find(r, span_text(r->sync_source)) : NULL;
     r->n->metrics.region_comparisons += more;
     if (x)
         x->compared_ms = loop_wall_ms(r->n->loop);
@@ -143,8 +143,8 @@ static void step_down(struct region *r)
 static void follow_leadership(struct region *r)
 {
     struct node *n = r->n;
-    bool leads = replica_is_established_leader(n) && !n->state.stopping &&
-                 region_federation_id(r) && !standby_mode_is_on(r);
+    bool leads = replica_is_caught_up_leader(n) && !n->state.stopping && region_federation_id(r) &&
+                 !standby_mode_is_on(r);
     if (!leads || r->term != n->header.term)
         step_down(r);
     if (!leads || r->term || r->sync_proposer.waiter.waiting)
@@ -233,7 +233,7 @@ static bool is_low_on_space(const struct node *n)
 static enum err admit_compaction(struct node *n, int64_t revision)
 {
     if (revision > kv_revision(n->machine.kv) && replica_is_leader(n) &&
-        !replica_is_established_leader(n))
+        !replica_is_caught_up_leader(n))
         return ERR_NO_LEADER;
     bool held =
         revision > region_max_compactable_revision(n->machine.region) && !is_low_on_space(n);
@@ -288,7 +288,7 @@ static void follow_users(struct region *r)
     for (size_t i = 0; i < count; i++)
         subsystems_on_auth_command(
             r->n, &(struct reply){ .type = REQUEST_USER_PASSWORD, .login.user = users[i] });
-    struct span deleted = region_get_user_deleted_by_anti_entropy(r->n->machine.region);
+    struct span deleted = region_last_user_deleted_by_anti_entropy(r->n->machine.region);
     if (deleted.len)
         subsystems_on_auth_command(
             r->n, &(struct reply){ .type = REQUEST_USER_DELETE, .login.user = deleted });
@@ -406,7 +406,7 @@ static bool begin(struct node *n)
      * this region's active cluster. A backup of a standby cluster has local keys that were never
      * part of the region. */
     if (n->machine.region &&
-        replica_was_just_restored_from_cluster(n, region_cluster_id(n->machine.region)))
+        replica_is_first_start_after_restore(n, region_cluster_id(n->machine.region)))
         region_sync_on_backup_restored(r->sync);
     r->running = true;
     installed(n);

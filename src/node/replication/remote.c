@@ -17,7 +17,7 @@ enum {
     SILENCE_MS = 10000, /* a silent connection is closed after this, even if TCP is alive */
 };
 
-struct remote *remote_region_find(const struct region *r, struct span name)
+struct remote_region *remote_region_find(const struct region *r, struct span name)
 {
     for (size_t i = 0; i < r->remotes.n; i++)
         if (span_equal(r->remotes.items[i]->name, name))
@@ -25,12 +25,12 @@ struct remote *remote_region_find(const struct region *r, struct span name)
     return NULL;
 }
 
-bool remote_region_is_alive(const struct region *r, const struct remote *x)
+bool remote_region_is_alive(const struct region *r, const struct remote_region *x)
 {
     return x && x->ever_heard && region_now_ms(r) - x->heard_ms <= REGION_AWAY_MS;
 }
 
-struct progress *remote_region_find_progress(const struct remote *x, uint32_t group)
+struct progress *remote_region_find_progress(const struct remote_region *x, uint32_t group)
 {
     for (size_t i = 0; x && i < x->groups.n; i++)
         if (x->groups.items[i].group == group)
@@ -38,10 +38,11 @@ struct progress *remote_region_find_progress(const struct remote *x, uint32_t gr
     return NULL;
 }
 
-uint64_t remote_region_last_applied_record(const struct remote *x, uint32_t group, uint64_t origin)
+uint64_t remote_region_last_applied_record(const struct remote_region *x, uint32_t group,
+                                           uint64_t writer_id)
 {
     const struct progress *p = remote_region_find_progress(x, group);
-    return p ? region_vector_get(&p->has, origin) : 0;
+    return p ? region_vector_get(&p->has, writer_id) : 0;
 }
 
 static uint64_t count_unacked(const struct region *r, struct span name, bool only_overdue)
@@ -75,7 +76,7 @@ uint64_t remote_region_count_overdue_records(const struct region *r, struct span
     return count_unacked(r, name, true);
 }
 
-static void sample_written(const struct region *r, struct remote *x)
+static void sample_written(const struct region *r, struct remote_region *x)
 {
     uint64_t origin = regions_local_writer_id(r->n->machine.regions);
     for (size_t i = 0; i < x->groups.n; i++) {
@@ -104,7 +105,7 @@ static const struct region_info *info_of(const struct region *r, struct span nam
     return NULL;
 }
 
-static void dial(struct region *r, struct remote *x, struct span url)
+static void dial(struct region *r, struct remote_region *x, struct span url)
 {
     struct channel *c = &x->channel;
     snprintf(x->url, sizeof(x->url), "%.*s", SPAN_ARG(url));
@@ -117,14 +118,14 @@ static void dial(struct region *r, struct remote *x, struct span url)
         snprintf(x->error, sizeof(x->error), "%s is not host:port", x->url);
 }
 
-static void dial_next_url(struct region *r, struct remote *x)
+static void dial_next_url(struct region *r, struct remote_region *x)
 {
     const struct region_info *info = x->channel.member ? NULL : info_of(r, x->name);
     if (info && info->n_urls)
         dial(r, x, info->urls[x->next_url++ % info->n_urls]);
 }
 
-void remote_region_on_disconnect(struct region *r, struct remote *x, const char *why)
+void remote_region_on_disconnect(struct region *r, struct remote_region *x, const char *why)
 {
     if (!x->error[0] && !x->channel.member)
         slog(SLOG_WARN, "no connection to a region", "region=%s url=%s error=%s", x->channel.name,
@@ -138,9 +139,9 @@ void remote_region_on_disconnect(struct region *r, struct remote *x, const char 
     dial_next_url(r, x);
 }
 
-static struct remote *remote_open(struct region *r, struct span name)
+static struct remote_region *remote_open(struct region *r, struct span name)
 {
-    struct remote *x = mem_zero(&r->n->alloc, sizeof(*x));
+    struct remote_region *x = mem_zero(&r->n->alloc, sizeof(*x));
     x->channel.remote = x;
     region_channel_add(r, &x->channel, name);
     x->name = span_text(x->channel.name);
@@ -151,7 +152,7 @@ static struct remote *remote_open(struct region *r, struct span name)
     return x;
 }
 
-static void remote_close(struct region *r, struct remote *x)
+static void remote_close(struct region *r, struct remote_region *x)
 {
     region_channel_remove(r, &x->channel);
     for (size_t i = 0; i < x->groups.n; i++)
@@ -164,7 +165,7 @@ static void dial_regions_of(struct region *r, const struct region_table *t)
 {
     for (size_t i = 0; t && i < t->n_regions; i++) {
         struct span name = t->regions[i].name;
-        struct remote *x = remote_region_find(r, name);
+        struct remote_region *x = remote_region_find(r, name);
         if (span_equal(name, region_own_name(r)))
             continue;
         if (!x) {
@@ -193,7 +194,7 @@ static void dial_leader(struct region *r, uint64_t id)
     dial(r, r->leader, m->info.peer_url);
 }
 
-static bool is_still_needed(const struct region *r, const struct remote *x)
+static bool is_still_needed(const struct region *r, const struct remote_region *x)
 {
     bool knows = x->state == FEED_OUT || x->refusal == FEED_REFUSED_FEDERATION;
     return info_of(r, x->name) ||
@@ -211,20 +212,20 @@ static void check_connection(struct region *r, struct channel *c)
     if (!listed)
         region_conn_disconnect(c->line, "the region has other addresses now");
     else if (info && info->n_urls > 1 && region_now_ms(r) - c->fresh_ms > patience_ms &&
-             !region_conn_is_mid_frame(c->line))
+             !region_conn_has_partial_frame(c->line))
         region_conn_disconnect(c->line, "the member is silent, or has lost touch with its leader");
-    else if (region_now_ms(r) - c->heard_ms > SILENCE_MS && !region_conn_is_mid_frame(c->line))
+    else if (region_now_ms(r) - c->heard_ms > SILENCE_MS && !region_conn_has_partial_frame(c->line))
         region_conn_disconnect(c->line, "the member is silent");
 }
 
 void remote_regions_tick(struct region *r)
 {
-    fallbacks_tick(r);
+    fallback_conns_tick(r);
     dial_regions_of(r, region_active_table(r));
     dial_regions_of(r, regions_proposed_table(r->n->machine.regions));
     dial_leader(r, region_federation_id(r) ? replica_leader_id(r->n) : 0);
     for (size_t i = r->remotes.n; i-- > 0;) {
-        struct remote *x = r->remotes.items[i];
+        struct remote_region *x = r->remotes.items[i];
         sample_written(r, x);
         if (is_still_needed(r, x))
             continue;
@@ -239,7 +240,7 @@ void remote_regions_tick(struct region *r)
 void remote_regions_close(struct region *r)
 {
     dial_leader(r, 0);
-    fallbacks_close(r);
+    fallback_conns_close(r);
     while (r->remotes.n)
         remote_close(r, r->remotes.items[--r->remotes.n]);
     VEC_CLOSE(&r->remotes, &r->n->alloc);
@@ -250,7 +251,7 @@ void remote_regions_close(struct region *r)
 int64_t region_ms_since_heartbeat(const struct node *n, struct span name)
 {
     const struct region *r = n->state.region;
-    const struct remote *x = remote_region_find(r, name);
+    const struct remote_region *x = remote_region_find(r, name);
     return x ? region_now_ms(r) - x->heard_ms : 0;
 }
 
@@ -265,6 +266,6 @@ int64_t region_staleness_ms(const struct node *n, struct span name, uint32_t gro
 
 int64_t region_round_trip_us(const struct node *n, struct span name)
 {
-    const struct remote *x = remote_region_find(n->state.region, name);
+    const struct remote_region *x = remote_region_find(n->state.region, name);
     return x && x->channel.up ? region_conn_round_trip_us(x->channel.line) : -1;
 }

@@ -38,7 +38,8 @@ int64_t region_round_trip_us(const struct node *n, struct span name); /* -1 if u
 /* Adds to `t` a put that raises the alarm `lost`. The alarm says that this region's override of the
  * flag `key` has ended, because the home region deleted the flag (`deleted`) or switched it on
  * again. */
-void region_report_lost_override(struct node *n, struct txn *t, struct span key, bool deleted);
+void region_raise_lost_flag_override_alarm(struct node *n, struct txn *t, struct span key,
+                                           bool deleted);
 /* True if --region-trust-strict is set and this region's copy of the users and roles cannot be
  * trusted. That is the case if the copy is older than --region-trust, or this region has been
  * removed. */
@@ -86,8 +87,9 @@ enum region_lease region_home_lease_state(const struct node *n);
 typedef void region_quorum_callback(void *context, enum region_quorum_step step);
 struct region_quorum_request;
 struct region_quorum_request *
-region_quorum_request_open(struct node *n, uint32_t group, struct region_quorum_requirement need,
-                           const uint8_t *request, region_quorum_callback *next, void *context);
+region_quorum_request_open(struct node *n, uint32_t group,
+                           struct region_quorum_requirement requirement, const uint8_t *request_id,
+                           region_quorum_callback *callback, void *context);
 void region_quorum_request_on_executed(struct node *n, struct region_quorum_request *q);
 void region_quorum_request_close(struct node *n, struct region_quorum_request *q);
 /* True if this region, the home of `key`, may be missing GLOBAL_QUORUM writes that were made in the
@@ -186,16 +188,17 @@ struct region_admin_task_run *region_admin_task_start(struct node *n,
                                                       const struct region_admin_task *task,
                                                       region_task_callback *done, void *context);
 /* Cancels the task's callback, which will then not be called. */
-void region_admin_task_cancel_without_callback(struct node *n, struct region_admin_task_run *r);
+void region_admin_task_cancel_callback(struct node *n, struct region_admin_task_run *r);
 /* Stops the task before its next step. The task's callback runs once the last command that it
  * proposed has been applied. The result that the callback gets does not say whether the task's
  * change took effect. */
 void region_admin_task_request_stop(struct node *n, struct region_admin_task_run *r);
 /* Checks whether the task would be refused, without running it. Uses only checks that any member
- * can make. `here` is true if this region would run the task. *detail receives an explanation for
- * the operator, or NULL. */
-enum err region_admin_task_validate(struct node *n, const struct region_admin_task *task, bool here,
-                                    struct arena *arena, const char **detail) MUST_CHECK;
+ * can make. `is_local` is true if this region would run the task. *detail receives an explanation
+ * for the operator, or NULL. */
+enum err region_admin_task_validate(struct node *n, const struct region_admin_task *task,
+                                    bool is_local, struct arena *arena,
+                                    const char **detail) MUST_CHECK;
 
 /* ---- status: available on any member, but only the leader knows why replication is paused ---- */
 

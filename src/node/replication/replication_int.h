@@ -36,8 +36,8 @@ struct stream_sender {
 
 /* A connection with a member of another region, or between a follower and its own leader. */
 struct channel {
-    struct line *line;
-    struct remote *remote; /* the peer that we dialed; NULL for an inbound connection */
+    struct region_conn *line;
+    struct remote_region *remote; /* the peer that we dialed; NULL for an inbound connection */
     uint64_t id;           /* changes with each reconnect */
     uint64_t federation;
     uint64_t member; /* the peer's member id if it is in this cluster, else 0 */
@@ -98,7 +98,7 @@ struct progress {
     int64_t sampled_ms;
 };
 
-struct verdict {
+struct smoothed_health {
     struct region_health_status standing;
     enum region_health found; /* the latest observed health, first seen at found_ms */
     int64_t found_ms, not_before_ms;
@@ -107,7 +107,7 @@ struct verdict {
     bool served;
 };
 
-struct remote {
+struct remote_region {
     struct span name;
     struct channel channel;
     char url[REGION_URL_MAX + 1];
@@ -132,7 +132,7 @@ struct remote {
     int64_t confirmed_until_ms;
     uint8_t state; /* enum feed_state */
     uint8_t fault;
-    struct verdict verdict;
+    struct smoothed_health verdict;
     unsigned refusal;
     uint64_t epoch, origin;
     /* For each other region, the seconds since this remote region last heard from it. The index is
@@ -251,8 +251,8 @@ struct region {
     struct region_sync_status synced;
     char sync_source[REGION_NAME_MAX + 1];
     char scrub_from[128]; /* the key of the next conflict to check for destroyed secrets */
-    VEC(struct remote *) remotes;
-    struct remote *leader;          /* this cluster's leader, while this member is a follower */
+    VEC(struct remote_region *) remotes;
+    struct remote_region *leader;   /* this cluster's leader, while this member is a follower */
     VEC(struct channel *) channels; /* inbound and outbound */
     VEC(struct fallback *) fallbacks;
     struct intakes intakes;
@@ -269,7 +269,7 @@ struct region {
     VEC(struct region_quorum_request *) quorums;
     VEC(struct poll *) polls;
     VEC(struct region_ping *) probes;
-    struct verdict verdict;
+    struct smoothed_health verdict;
     uint8_t fault;
     uint64_t overloads;
     int64_t overloaded_until_ms;
@@ -323,7 +323,7 @@ enum err region_propose_command(struct region *r, const struct region_command *c
 /* Proposes a region command with this cluster's id and a fingerprint of its seal key added. On
  * standby it returns ERR_REGION_STANDBY. */
 enum err region_propose_command_with_cluster_id(struct region *r, struct region_command c,
-                                                uint64_t federation, struct waiter *t);
+                                                uint64_t federation_id, struct waiter *t);
 
 /* ---- channel.c: the handshake and frame dispatch ---- */
 
@@ -342,7 +342,7 @@ bool region_channel_is_trusted(const struct region *r, const struct channel *c);
 /* ---- probe.c: connections to clusters that are not regions yet ---- */
 
 /* Returns the probe that uses this connection, or NULL. */
-struct region_ping *region_ping_find_by_conn(const struct region *r, const struct line *l);
+struct region_ping *region_ping_find_by_conn(const struct region *r, const struct region_conn *l);
 struct feed_hello region_ping_build_hello_frame(void);
 void region_ping_on_frame(struct region *r, struct region_ping *p, const struct feed_frame *f);
 void region_ping_on_disconnect(struct region_ping *p, const char *why);
@@ -354,13 +354,15 @@ void region_ping_close_unused(struct region *r);
 
 void remote_regions_tick(struct region *r);
 void remote_regions_close(struct region *r);
-struct remote *remote_region_find(const struct region *r, struct span name);
-bool remote_region_is_alive(const struct region *r, const struct remote *x); /* x may be NULL */
-void remote_region_on_disconnect(struct region *r, struct remote *x, const char *why);
+struct remote_region *remote_region_find(const struct region *r, struct span name);
+/* x may be NULL */
+bool remote_region_is_alive(const struct region *r, const struct remote_region *x);
+void remote_region_on_disconnect(struct region *r, struct remote_region *x, const char *why);
 /* Returns the remote region's replication progress in the group, or NULL if it has not reported
  * any. */
-struct progress *remote_region_find_progress(const struct remote *x, uint32_t group);
-uint64_t remote_region_last_applied_record(const struct remote *x, uint32_t group, uint64_t origin);
+struct progress *remote_region_find_progress(const struct remote_region *x, uint32_t group);
+uint64_t remote_region_last_applied_record(const struct remote_region *x, uint32_t group,
+                                           uint64_t writer_id);
 /* Returns how many of our records the region has not confirmed. */
 uint64_t remote_region_count_unacked_records(const struct region *r, struct span name);
 /* Like remote_region_count_unacked_records, but counts only records written at least 10 s ago. */
@@ -378,7 +380,7 @@ void region_send_due_heartbeats(struct region *r);
 uint64_t region_local_staleness_ms(struct node *n); /* how old this member's state may be */
 bool region_partition_drill_is_active(const struct region *r);
 /* Counts the requests that this member has refused for lack of contact with other regions. */
-uint64_t region_count_refused_requests(const struct region *r);
+uint64_t region_count_requests_refused_by_partition(const struct region *r);
 
 /* ---- table_relay.c: changing the region table while a link is down ---- */
 
@@ -386,17 +388,17 @@ void region_table_relay_send(struct region *r); /* call with each round of heart
 void region_table_relay_on_frame(struct region *r, const struct channel *c,
                                  const struct feed_table_relay *f);
 /* True if the region is reachable, directly or through a third region. x may be NULL. */
-bool region_is_reachable(const struct region *r, const struct remote *x);
+bool region_is_reachable(const struct region *r, const struct remote_region *x);
 /* True if region `x` is reachable well enough to make the region table change `c`. A route through
  * a third region counts only if that region can also relay the records of the prefix that `c`
  * changes. */
-bool region_is_reachable_for_table_change(const struct region *r, const struct remote *x,
+bool region_is_reachable_for_table_change(const struct region *r, const struct remote_region *x,
                                           const struct region_change *c);
 
 /* ---- home_lease.c: fencing a home that has lost the majority of regions ---- */
 
 void home_lease_tick(struct region *r);
-void home_lease_store_auto_failover_flag(struct region *r); /* on the leader, every second */
+void home_lease_persist_auto_failover_setting(struct region *r); /* on the leader, every second */
 /* True if this region could not write as a home region, because it has no contact with a majority
  * of regions. */
 bool home_lease_lacks_quorum(const struct region *r);
@@ -426,14 +428,15 @@ void stream_receivers_open(struct region *r);
 void stream_receivers_clear(struct region *r);
 void stream_receivers_tick(struct region *r);
 void stream_receivers_propose_records(struct region *r);
-void stream_receivers_on_disconnect(struct region *r, const struct remote *x);
-void stream_receiver_on_batch(struct region *r, struct remote *x, const struct feed_batch *b);
-void stream_receiver_on_records_missing(struct region *r, struct remote *x, uint64_t id);
+void stream_receivers_on_disconnect(struct region *r, const struct remote_region *x);
+void stream_receiver_on_batch(struct region *r, struct remote_region *x,
+                              const struct feed_batch *b);
+void stream_receiver_on_records_missing(struct region *r, struct remote_region *x, uint64_t id);
 void stream_receivers_raise_alarms(struct region *r);
 size_t stream_receivers_queued_bytes(const struct region *r);
 /* Returns the newest timestamp of a received record that is not applied because it is too far ahead
  * of our clock, or 0 if there is none. */
-int64_t stream_receivers_max_future_timestamp_ms(struct region *r);
+int64_t stream_receivers_newest_deferred_record_ms(struct region *r);
 
 /* ---- fence.c: refusing writes while the leader's clock is wrong ---- */
 
@@ -449,7 +452,7 @@ int64_t clock_skew_to_peer_ms(const struct region *r, const struct channel *c);
 bool standby_mode_is_on(const struct region *r);
 /* Returns FEED_NO_FAULT if this cluster is not on standby. Otherwise returns FEED_DUPLICATE if
  * another cluster is known to act as our region, and FEED_STANDBY if none is. */
-enum feed_fault standby_get_replication_error_code(const struct region *r);
+enum feed_fault standby_get_refusal_reason(const struct region *r);
 /* Puts this cluster on standby if the region table received on `c` gives our region another writer
  * id. Call it before proposing that table. */
 void standby_on_gossip(struct region *r, const struct channel *c);
@@ -461,21 +464,21 @@ struct span standby_find_region_that_blocks_takeover(struct region *r);
 /* True if this standby cluster is waiting for region `name` to report that it sees no other cluster
  * acting as our region. If some region does see such a cluster, the result is true only for the
  * first region that does. */
-bool standby_awaits_region(struct region *r, struct span name);
+bool standby_is_waiting_for_region(struct region *r, struct span name);
 enum err standby_take_over(struct region *r, struct waiter *t);
 void standby_raise_alarms(struct region *r);
 
 /* ---- fallback.c ---- */
 
 /* Returns a connection to a member of `region` that can take a request, and keeps it open until
- * `deadline_ms`. `tried` is a bit mask of the addresses to skip; the chosen one is added. If the
- * result is NULL, `connecting` says whether a connection is still being opened. */
-struct channel *fallback_choose(struct region *r, const struct region_info *region, uint32_t *tried,
-                                int64_t deadline_ms, bool *connecting);
-void fallback_on_frame(struct region *r, struct channel *c, const struct feed_frame *f);
-void fallback_on_disconnect(struct region *r, struct channel *c);
-void fallbacks_tick(struct region *r);
-void fallbacks_close(struct region *r);
+ * `deadline_ms`. `tried_mask` is a bit mask of the addresses to skip; the chosen one is added. If
+ * the result is NULL, `connecting` says whether a connection is still being opened. */
+struct channel *fallback_conn_choose(struct region *r, const struct region_info *region,
+                                     uint32_t *tried_mask, int64_t deadline_ms, bool *connecting);
+void fallback_conn_on_frame(struct region *r, struct channel *c, const struct feed_frame *f);
+void fallback_conn_on_disconnect(struct region *r, struct channel *c);
+void fallback_conns_tick(struct region *r);
+void fallback_conns_close(struct region *r);
 
 /* ---- request.c, task.c, exposure.c ---- */
 
@@ -487,8 +490,8 @@ void region_on_forwarded_request(struct region *r, struct channel *c, const stru
 bool region_on_relay_frame(struct region *r, struct channel *c, const struct feed_relay *f);
 /* Returns the nearest region that has contact with `target` and belongs to all replication groups
  * in `groups`, or NULL. */
-struct remote *region_find_relay_to_target(const struct region *r, struct span target,
-                                           uint32_t groups);
+struct remote_region *region_find_relay_to_target(const struct region *r, struct span target,
+                                                  uint32_t groups);
 void region_on_forwarded_response(struct region *r, uint64_t channel, const struct feed_answer *a);
 /* On the leader, proposes to mark the region table as upgraded (regions_are_all_upgraded) once all
  * regions have cluster version 12. */
@@ -502,14 +505,15 @@ void unreplicated_writes_queries_close(struct region *r);
 
 void replication_on_quorum_vote_request(struct region *r, const struct channel *c,
                                         const struct feed_poll *f);
-void replication_on_quorum_vote(struct region *r, const struct remote *x,
+void replication_on_quorum_vote(struct region *r, const struct remote_region *x,
                                 const struct feed_vote *v);
 void quorum_requests_advance(struct region *r);
 void quorum_requests_close(struct region *r);
 void region_health_tick(struct region *r);
-/* Updates a region's reported health `v` with the latest observation, `found`. Improvements take
+/* Updates a region's reported health `v` with the latest observation, `observed`. Improvements take
  * effect only after a delay, so that traffic does not flap. */
-void region_health_update(struct verdict *v, struct region_health_status found, int64_t now_ms);
+void region_health_update_smoothed(struct smoothed_health *v, struct region_health_status observed,
+                                   int64_t now_ms);
 
 /* ---- upkeep.c: work that runs every second ---- */
 
@@ -519,36 +523,36 @@ int64_t region_conflict_count(const struct region *r);
 struct span region_get_prefix_home(const struct region *r, const struct region_prefix_rule *rule);
 /* True if authentication is enabled here but disabled in the named region, which therefore cannot
  * be a home region. */
-bool region_auth_is_on_but_off_in_peer(const struct region *r, struct span name);
+bool region_peer_has_auth_disabled(const struct region *r, struct span name);
 enum err region_propose_home_move(struct region *r, const struct region_home_move *m,
                                   struct waiter *t);
 
 /* ---- task_check.c: `detail` has DETAIL_BYTES ---- */
 
 /* Explains why a prefix cannot be shared, if there is more to say than the error's text. */
-void region_explain_why_prefix_cannot_be_shared(struct region *r, struct span prefix, enum err e,
-                                                char *detail);
+void region_format_share_prefix_error(struct region *r, struct span prefix, enum err e,
+                                      char *detail);
 /* True if region `name` has the only complete copy of a shared prefix. An explanation is then
  * written to `detail`. */
-bool region_explain_if_last_replica(struct region *r, struct span name, char *detail);
-/* Checks the outcome of a repair against the region `only`, or against all regions if `only` is
- * empty. Returns ERR_OK if data was compared with each of them. Returns ERR_REGION_WAITING if one
- * has a different version of the region table, and ERR_REGION_UNREACHABLE if one cannot be
- * reached. */
-enum err region_check_repair_completed(struct region *r, struct span only,
+bool region_holds_last_replica(struct region *r, struct span name, char *detail);
+/* Checks the outcome of a repair against the region `only_region`, or against all regions if
+ * `only_region` is empty. Returns ERR_OK if data was compared with each of them. Returns
+ * ERR_REGION_WAITING if one has a different version of the region table, and ERR_REGION_UNREACHABLE
+ * if one cannot be reached. */
+enum err region_check_repair_completed(struct region *r, struct span only_region,
                                        const struct region_result *result, char *detail);
-/* Explains that a region is silent, and what to do. The text begins with `lead`. */
-void region_explain_unreachable(struct region *r, const char *lead, struct span name, char *detail);
+/* Explains that a region is silent, and what to do. The text begins with `message_prefix`. */
+void region_format_unreachable_error(struct region *r, const char *message_prefix, struct span name,
+                                     char *detail);
 /* True if the change `c` both adds regions to a prefix's list and removes others. That is unsafe,
  * because the removed regions would delete their copies before the added ones have the data. The
  * explanation is written to `detail`. */
-bool region_explain_if_change_replaces_region(struct region *r, const struct region_change *c,
-                                              char *detail);
+bool region_change_adds_and_removes_regions(struct region *r, const struct region_change *c,
+                                            char *detail);
 /* True if the change `c` to the list of regions that store a prefix needs --force. That is the case
  * if the list still has a region that was removed from the federation by force, because the change
  * would drop that region. The explanation is written to `detail`. */
-bool region_explain_if_change_needs_force(struct region *r, const struct region_change *c,
-                                          char *detail);
+bool region_change_needs_force(struct region *r, const struct region_change *c, char *detail);
 
 /* ---- loss.c ---- */
 
@@ -560,7 +564,7 @@ void data_loss_detect(struct region *r);
 /* True if adopting the newer region table in `gossip` must wait until a data loss alarm is stored.
  * That is the case if the adoption would bring back data that this region has deleted. This
  * function queues the alarm. */
-bool region_delay_new_table_for_data_loss_alarm(struct region *r, struct span gossip);
+bool region_gossip_needs_data_loss_alarm(struct region *r, struct span gossip);
 /* Proposes to store the data loss alarms that data_loss_record_event has queued. Returns false
  * while an alarm about this region is not stored yet. Recovery must then wait, because it would
  * erase the evidence of the loss. */
@@ -579,8 +583,8 @@ __attribute__((format(printf, 4, 5))) void region_alarms_raise(struct region *r,
                                                                const char *format, ...);
 /* Marks a raised alarm as one that lasts until the operator deletes `key`, and adds that
  * instruction to its text. Call it after region_alarms_raise. */
-void region_alarms_mark_persistent(struct region *r, enum alarm_kind kind, struct span region,
-                                   struct span key, int64_t since_ms);
+void region_alarms_keep_until_key_deleted(struct region *r, enum alarm_kind kind,
+                                          struct span region, struct span key, int64_t since_ms);
 const struct region_alarm *region_alarms_list(const struct region *r, struct arena *arena,
                                               size_t *n);
 void region_alarms_clear(struct region *r);

@@ -103,15 +103,15 @@ static bool is_in_groups(const struct region_table *t, struct span name, uint32_
     return region_find_index_by_name(t, name) >= 0;
 }
 
-struct remote *region_find_relay_to_target(const struct region *r, struct span target,
-                                           uint32_t groups)
+struct remote_region *region_find_relay_to_target(const struct region *r, struct span target,
+                                                  uint32_t groups)
 {
     const struct region_table *t = region_active_table(r);
     int place =
         regions_are_all_upgraded(r->n->machine.regions) ? region_find_index_by_name(t, target) : -1;
-    struct remote *best = NULL;
+    struct remote_region *best = NULL;
     for (size_t i = 0; place >= 0 && i < r->remotes.n; i++) {
-        struct remote *x = r->remotes.items[i];
+        struct remote_region *x = r->remotes.items[i];
         if (span_equal(x->name, target) || !remote_region_is_alive(r, x) || !x->channel.current ||
             x->epoch != t->epoch || x->silences_s[place] >= RELAY_SILENCE_S ||
             !is_in_groups(t, x->name, groups))
@@ -157,13 +157,13 @@ static bool try_another_member(struct region *r, struct region_forwarded_request
     bool connecting;
     if (!target || target->n_urls < 2 || region_partition_drill_is_active(r))
         return false;
-    struct channel *c = fallback_choose(r, target, &f->tried, f->deadline_ms, &connecting);
+    struct channel *c = fallback_conn_choose(r, target, &f->tried, f->deadline_ms, &connecting);
     if (c)
         send_through(r, f, c, f->from[0] != 0);
     return c || connecting;
 }
 
-static bool is_current(const struct remote *x)
+static bool is_current(const struct remote_region *x)
 {
     return x && x->channel.current;
 }
@@ -181,7 +181,7 @@ static void try_first_attempt(struct region *r, struct region_forwarded_request 
     bool to_leader = span_equal(name, region_own_name(r));
     bool silent = region_ms_since_heartbeat(r->n, name) > REGION_AWAY_MS;
     bool late = region_now_ms(r) - f->begun_ms > CONNECT_MS;
-    struct remote *x = to_leader ? r->leader : remote_region_find(r, name), *via = NULL;
+    struct remote_region *x = to_leader ? r->leader : remote_region_find(r, name), *via = NULL;
     if (!to_leader && !f->from[0] && (silent || !is_current(x)))
         via = region_find_relay_to_target(r, name, f->groups);
     x = via ? via : x;

@@ -297,10 +297,10 @@ static void remove_unused_segments(struct spool *s)
 
 /* ---- opening and closing ---- */
 
-struct spool *spool_open(struct spool_dir *dir, const char *name, size_t width)
+struct spool *spool_open(struct spool_dir *dir, const char *name, size_t fixed_entry_size)
 {
     struct spool *s = mem_alloc(dir->alloc, sizeof(*s));
-    *s = (struct spool){ .dir = dir, .width = width, .oldest = 1, .segment = 1 };
+    *s = (struct spool){ .dir = dir, .width = fixed_entry_size, .oldest = 1, .segment = 1 };
     snprintf(s->name, sizeof(s->name), "%s", name);
     return s;
 }

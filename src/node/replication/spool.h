@@ -33,9 +33,9 @@ struct spool_dir {
 
 struct spool;
 
-/* Opens a spool whose files are named NAME.SEGMENT. `width` is the size of each entry, or 0 for
- * length-prefixed entries. */
-struct spool *spool_open(struct spool_dir *dir, const char *name, size_t width);
+/* Opens a spool whose files are named NAME.SEGMENT. `fixed_entry_size` is the size of each entry,
+ * or 0 for length-prefixed entries. */
+struct spool *spool_open(struct spool_dir *dir, const char *name, size_t fixed_entry_size);
 void spool_close(struct spool *s); /* requires that dir->jobs is 0 */
 /* Reads the block headers of an existing segment file. Call it for each file in ascending order,
  * before the spool is used. */

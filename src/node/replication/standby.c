@@ -195,7 +195,7 @@ struct span standby_find_region_that_blocks_takeover(struct region *r)
     return SPAN_NONE;
 }
 
-bool standby_awaits_region(struct region *r, struct span name)
+bool standby_is_waiting_for_region(struct region *r, struct span name)
 {
     for (size_t i = 0; i < r->channels.n; i++)
         if (r->channels.items[i]->up && r->channels.items[i]->hears_us_ms)
@@ -237,7 +237,7 @@ void standby_tick(struct region *r)
         store_witness(r);
         return;
     }
-    if (!replica_is_established_leader(r->n) || standby_find_region_that_blocks_takeover(r).len)
+    if (!replica_is_caught_up_leader(r->n) || standby_find_region_that_blocks_takeover(r).len)
         return;
     s->retry_ms = region_now_ms(r) + NODE_TICK_MS;
     if (standby_take_over(r, NULL) == ERR_OK)
@@ -274,7 +274,7 @@ void standby_raise_alarms(struct region *r)
             SPAN_ARG(awaited), SPAN_ARG(self));
 }
 
-enum feed_fault standby_get_replication_error_code(const struct region *r)
+enum feed_fault standby_get_refusal_reason(const struct region *r)
 {
     return !standby_mode_is_on(r) ? FEED_NO_FAULT
            : find_witness(r).len  ? FEED_DUPLICATE

@@ -11,7 +11,8 @@ static const char *state_name(uint8_t state)
     return state < FEED_STATES ? names[state] : "unknown";
 }
 
-static void add_lag(const struct region *r, const struct remote *x, struct region_overview *o)
+static void add_lag(const struct region *r, const struct remote_region *x,
+                    struct region_overview *o)
 {
     for (size_t i = 0; i < x->groups.n; i++) {
         const struct progress *p = &x->groups.items[i];
@@ -31,7 +32,7 @@ static struct region_overview overview(const struct region *r, struct span name,
                                        struct arena *arena)
 {
     const struct region_table *t = region_active_table(r);
-    const struct remote *x = remote_region_find(r, name);
+    const struct remote_region *x = remote_region_find(r, name);
     struct region_overview o = { .name = arena_copy(arena, name), .state = "away", .error = "" };
     o.standing = region_health_status(r->n, name);
     if (span_equal(name, region_own_name(r))) {

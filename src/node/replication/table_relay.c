@@ -7,12 +7,12 @@
  * table arrives in the third region's own gossip. */
 #include "node/replication/replication_int.h"
 
-static bool can_relay(const struct remote *x)
+static bool can_relay(const struct remote_region *x)
 {
     return x && x->channel.current && x->channel.version >= FEED_VERSION_TABLE_RELAY;
 }
 
-static void send_to(struct region *r, struct remote *x, const struct feed_table_relay *f)
+static void send_to(struct region *r, struct remote_region *x, const struct feed_table_relay *f)
 {
     if (can_relay(x) && region_conn_queued_bytes(x->channel.line) < PEER_QUEUE_BYTES_MAX)
         region_channel_send_frame(r, &x->channel,
@@ -25,8 +25,8 @@ void region_table_relay_send(struct region *r)
         region_local_staleness_ms(r->n) > REGION_AWAY_MS)
         return;
     for (size_t i = 0; i < r->remotes.n; i++) {
-        const struct remote *x = r->remotes.items[i];
-        struct remote *via =
+        const struct remote_region *x = r->remotes.items[i];
+        struct remote_region *via =
             remote_region_is_alive(r, x) ? NULL : region_find_relay_to_target(r, x->name, 0);
         if (!via)
             continue;
@@ -44,7 +44,7 @@ void region_table_relay_send(struct region *r)
 static void receive(struct region *r, const struct feed_table_relay *f)
 {
     const struct regions *regions = r->n->machine.regions;
-    struct remote *x = remote_region_find(r, f->from);
+    struct remote_region *x = remote_region_find(r, f->from);
     struct region_table now, next;
     bool news;
     if (!x || remote_region_is_alive(r, x) ||
@@ -77,7 +77,7 @@ void region_table_relay_on_frame(struct region *r, const struct channel *c,
         send_to(r, remote_region_find(r, f->to), f);
 }
 
-bool region_is_reachable(const struct region *r, const struct remote *x)
+bool region_is_reachable(const struct region *r, const struct remote_region *x)
 {
     if (!x || remote_region_is_alive(r, x))
         return x != NULL;
@@ -96,7 +96,7 @@ static bool is_listed(const struct region_change *c, struct span name)
     return !c->n_names;
 }
 
-bool region_is_reachable_for_table_change(const struct region *r, const struct remote *x,
+bool region_is_reachable_for_table_change(const struct region *r, const struct remote_region *x,
                                           const struct region_change *c)
 {
     const struct region_table *t = region_active_table(r);
@@ -106,6 +106,6 @@ bool region_is_reachable_for_table_change(const struct region *r, const struct r
     uint32_t groups = 0;
     if (rule && region_is_in_replication_group(t, x->name, rule->group))
         groups = UINT32_C(1) << (region_group_find(t, rule->group) - t->groups);
-    const struct remote *via = region_find_relay_to_target(r, x->name, groups);
+    const struct remote_region *via = region_find_relay_to_target(r, x->name, groups);
     return via && (is_listed(c, via->name) || !is_listed(c, x->name));
 }

@@ -74,7 +74,7 @@ static bool may_be_removed(const struct region *r)
 {
     const struct region_table *table = region_active_table(r);
     for (size_t i = 0; i < table->n_regions; i++) {
-        const struct remote *x = remote_region_find(r, table->regions[i].name);
+        const struct remote_region *x = remote_region_find(r, table->regions[i].name);
         if (remote_region_is_alive(r, x) && x->epoch <= table->epoch)
             return false;
     }
@@ -106,7 +106,7 @@ static void rejoin_begin(struct region *r, struct region_admin_task_run *t)
         /* Wait until the pending command of core/region's sync is applied. It may drop tombstones,
          * and the check below depends on which tombstones are left. */
         return;
-    if (c && region_sync_new_table_would_undo_deletions(r->sync, buf_all(&c->word))) {
+    if (c && region_sync_gossip_would_resurrect_keys(r->sync, buf_all(&c->word))) {
         EXPLAIN(t, "this region no longer remembers all that it deleted or revoked since the "
                    "split, so a rejoin would undo that. Keep this side instead, or export its "
                    "data and add it to the other side with empty disks");
@@ -114,7 +114,7 @@ static void rejoin_begin(struct region *r, struct region_admin_task_run *t)
         return;
     }
     if (t->task.region.len)
-        region_sync_allow_catch_up_from(r->sync, t->task.region);
+        region_sync_force_catch_up_source(r->sync, t->task.region);
     if (c) {
         struct region_command word = { .kind = REGION_DO_GOSSIP,
                                        .flag = true,
@@ -142,9 +142,9 @@ static void begin_on_standby(struct region *r, struct region_admin_task_run *t)
 {
     bool rejoins = t->task.kind == REGION_TASK_REJOIN && t->task.force;
     bool removes = t->task.change.kind == REGION_CHANGE_REMOVE && t->task.change.force &&
-                   standby_awaits_region(r, t->task.change.name) &&
+                   standby_is_waiting_for_region(r, t->task.change.name) &&
                    !remote_region_is_alive(r, remote_region_find(r, t->task.change.name));
-    if (!rejoins && standby_get_replication_error_code(r) == FEED_DUPLICATE) {
+    if (!rejoins && standby_get_refusal_reason(r) == FEED_DUPLICATE) {
         region_admin_task_finish(t, ERR_REGION_STANDBY);
     } else if (rejoins || removes) {
         t->proposed = standby_take_over(r, &t->proposer.waiter);
@@ -156,7 +156,7 @@ static void begin_on_standby(struct region *r, struct region_admin_task_run *t)
 
 static void accept_begin(struct region *r, struct region_admin_task_run *t)
 {
-    int64_t held_ms = stream_receivers_max_future_timestamp_ms(r);
+    int64_t held_ms = stream_receivers_newest_deferred_record_ms(r);
     int64_t own_ms = region_hlc_ms(region_last_hlc(r->n->machine.region));
     int64_t ms = held_ms > own_ms ? held_ms : own_ms;
     if (!region_clock_skew_wait_ms(r->n->machine.region, region_hlc(ms),
@@ -194,10 +194,10 @@ static void restamp_wait(struct region *r, struct region_admin_task_run *t)
 
 /* Returns a region whose clock is so far behind ours that it would hold back records stamped with
  * our current time, or NULL. */
-static const struct remote *find_slower_clock(const struct region *r)
+static const struct remote_region *find_slower_clock(const struct region *r)
 {
     for (size_t i = 0; i < r->remotes.n; i++) {
-        const struct remote *x = r->remotes.items[i];
+        const struct remote_region *x = r->remotes.items[i];
         if (remote_region_is_alive(r, x) && x->channel.up &&
             clock_skew_to_peer_ms(r, &x->channel) < -REGION_AHEAD_MS)
             return x;
@@ -213,7 +213,7 @@ static void restamp_begin(struct region *r, struct region_admin_task_run *t)
             r->remotes.items[i]->heard_ms <= t->step_ms)
             return;
     t->origin = regions_local_writer_id(r->n->machine.regions);
-    const struct remote *slower = find_slower_clock(r);
+    const struct remote_region *slower = find_slower_clock(r);
     if (slower)
         EXPLAIN(t, "the clock here is still ahead of the clock in %s: correct the wrong one first",
                 slower->channel.name);
@@ -248,7 +248,7 @@ static void home_begin(struct region *r, struct region_admin_task_run *t)
 {
     bool here = span_equal(t->task.region, region_own_name(r));
     struct region_home_move m = { REGION_MOVE_HAND, t->task.prefix, t->task.region };
-    const struct remote *x = remote_region_find(r, t->task.region);
+    const struct remote_region *x = remote_region_find(r, t->task.region);
     const struct region_prefix_rule *rule =
         region_get_prefix_rule(region_active_table(r), t->task.prefix);
     if (!rule || region_find_index_by_name(region_active_table(r), t->task.region) < 0) {
@@ -267,11 +267,11 @@ static void home_begin(struct region *r, struct region_admin_task_run *t)
         r, x, &(struct region_change){ .prefix = rule->prefix });
     if (!here && (!reached || x->state == FEED_DRAINED)) {
         if (!reached)
-            region_explain_unreachable(r, "", t->task.region, t->detail);
+            region_format_unreachable_error(r, "", t->task.region, t->detail);
         region_admin_task_finish(t, reached ? ERR_REGION_DRAINED : ERR_REGION_UNREACHABLE);
         return;
     }
-    if (!here && region_auth_is_on_but_off_in_peer(r, x->name)) {
+    if (!here && region_peer_has_auth_disabled(r, x->name)) {
         region_admin_task_finish(t, ERR_REGION_AUTH_OFF);
         return;
     }
@@ -292,10 +292,10 @@ static void home_begin(struct region *r, struct region_admin_task_run *t)
 
 /* ---- repairs ---- */
 
-static const struct remote *find_differing_region(const struct region *r, struct span only)
+static const struct remote_region *find_differing_region(const struct region *r, struct span only)
 {
     for (size_t i = 0; i < r->remotes.n; i++) {
-        const struct remote *x = r->remotes.items[i];
+        const struct remote_region *x = r->remotes.items[i];
         if ((!only.len || span_equal(only, x->name)) && remote_region_is_alive(r, x) &&
             region_sync_get_peer_status(r->sync, x->name).differs)
             return x;
@@ -308,7 +308,7 @@ static void repair_wait(struct region *r, struct region_admin_task_run *t)
     struct region_sync_status s = region_sync_status(r->sync);
     t->result.compared = s.repairs - t->repairs;
     t->result.mended = region_get_stats(r->n->machine.region).repaired - t->repaired;
-    const struct remote *x = find_differing_region(r, t->task.region);
+    const struct remote_region *x = find_differing_region(r, t->task.region);
     if (x)
         EXPLAIN(t, "%s still has other data; run confman region repair there", x->channel.name);
     else if (s.repairing)
@@ -326,7 +326,7 @@ static void repair_wait(struct region *r, struct region_admin_task_run *t)
 
 static void repair_begin(struct region *r, struct region_admin_task_run *t)
 {
-    const struct remote *x = remote_region_find(r, t->task.region);
+    const struct remote_region *x = remote_region_find(r, t->task.region);
     if (t->task.region.len && !remote_region_is_alive(r, x)) {
         region_admin_task_finish(t, x ? ERR_REGION_UNREACHABLE : ERR_REGION_UNKNOWN);
         return;
@@ -355,7 +355,7 @@ static void begin_task(struct region *r, struct region_admin_task_run *t)
         region_admin_task_finish(t, ERR_REGION_NONE);
     else if (!replica_is_leader(r->n))
         region_admin_task_finish(t, ERR_NO_LEADER);
-    else if (standby_mode_is_on(r) && replica_is_established_leader(r->n))
+    else if (standby_mode_is_on(r) && replica_is_caught_up_leader(r->n))
         begin_on_standby(r, t);
 }
 
@@ -387,7 +387,7 @@ struct region_admin_task_run *region_admin_task_start(struct node *n,
     return t;
 }
 
-void region_admin_task_cancel_without_callback(struct node *n, struct region_admin_task_run *t)
+void region_admin_task_cancel_callback(struct node *n, struct region_admin_task_run *t)
 {
     t->done = NULL;
     region_schedule_work(n->state.region, 0);

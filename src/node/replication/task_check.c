@@ -33,8 +33,8 @@ static const char *how_to_change(const struct region_table *table,
            "regions. To end the sharing: confman region unshare";
 }
 
-void region_explain_why_prefix_cannot_be_shared(struct region *r, struct span prefix, enum err e,
-                                                char *detail)
+void region_format_share_prefix_error(struct region *r, struct span prefix, enum err e,
+                                      char *detail)
 {
     const struct region_table *table = region_active_table(r);
     if (e == ERR_REGION_TYPE_KEYS)
@@ -64,13 +64,13 @@ void region_explain_why_prefix_cannot_be_shared(struct region *r, struct span pr
     }
 }
 
-bool region_explain_if_last_replica(struct region *r, struct span name, char *detail)
+bool region_holds_last_replica(struct region *r, struct span name, char *detail)
 {
     const struct region_table *table = region_active_table(r);
     int at = region_find_index_by_name(table, name);
     uint32_t joining = 0;
     for (size_t i = 0; i < table->n_regions; i++) {
-        const struct remote *x = remote_region_find(r, table->regions[i].name);
+        const struct remote_region *x = remote_region_find(r, table->regions[i].name);
         joining |= (uint32_t)(region_is_reachable(r, x) && x->state == FEED_JOINING) << i;
     }
     const struct region_prefix_rule *rule =
@@ -95,8 +95,7 @@ static bool has_left(const struct region_table *table, struct span name)
     return false;
 }
 
-bool region_explain_if_change_needs_force(struct region *r, const struct region_change *c,
-                                          char *detail)
+bool region_change_needs_force(struct region *r, const struct region_change *c, char *detail)
 {
     const struct region_table *table = region_active_table(r);
     if (!table || !table->upgraded || c->kind != REGION_CHANGE_RULE || c->force || !c->n_names)
@@ -115,8 +114,8 @@ bool region_explain_if_change_needs_force(struct region *r, const struct region_
     return false;
 }
 
-bool region_explain_if_change_replaces_region(struct region *r, const struct region_change *c,
-                                              char *detail)
+bool region_change_adds_and_removes_regions(struct region *r, const struct region_change *c,
+                                            char *detail)
 {
     const struct region_table *table = region_active_table(r);
     if (!table || !table->upgraded || c->kind != REGION_CHANGE_RULE)
@@ -138,26 +137,27 @@ bool region_explain_if_change_replaces_region(struct region *r, const struct reg
     return true;
 }
 
-void region_explain_unreachable(struct region *r, const char *lead, struct span name, char *detail)
+void region_format_unreachable_error(struct region *r, const char *message_prefix, struct span name,
+                                     char *detail)
 {
-    const struct remote *via = region_find_relay_to_target(r, name, 0);
+    const struct remote_region *via = region_find_relay_to_target(r, name, 0);
     if (via)
         EXPLAIN("%s%.*s is reachable only through %s, which cannot relay this. "
                 "Repair the direct link",
-                lead, SPAN_ARG(name), via->channel.name);
+                message_prefix, SPAN_ARG(name), via->channel.name);
     else
         EXPLAIN("%s%.*s is away. Bring it back. If it is lost for good, run: "
                 "confman region remove %.*s --force",
-                lead, SPAN_ARG(name), SPAN_ARG(name));
+                message_prefix, SPAN_ARG(name), SPAN_ARG(name));
 }
 
-enum err region_check_repair_completed(struct region *r, struct span only,
+enum err region_check_repair_completed(struct region *r, struct span only_region,
                                        const struct region_result *result, char *detail)
 {
     const struct region_table *table = region_active_table(r);
     for (size_t i = 0; table && i < table->n_regions; i++) {
-        const struct remote *x = remote_region_find(r, table->regions[i].name);
-        if (!x || (only.len && !span_equal(only, x->name)))
+        const struct remote_region *x = remote_region_find(r, table->regions[i].name);
+        if (!x || (only_region.len && !span_equal(only_region, x->name)))
             continue;
         if (!remote_region_is_alive(r, x)) {
             EXPLAIN("%s was not compared, because this region cannot reach it directly "
@@ -186,7 +186,7 @@ static enum err check_reachable(struct region *r, struct span name, const struct
     if (region_ms_since_heartbeat(r->n, name) <= REGION_AWAY_MS ||
         (c && region_is_reachable_for_table_change(r, remote_region_find(r, name), c)))
         return ERR_OK;
-    region_explain_unreachable(r, "", name, detail);
+    region_format_unreachable_error(r, "", name, detail);
     return ERR_REGION_UNREACHABLE;
 }
 
@@ -206,7 +206,7 @@ static enum err check_removal(struct region *r, struct span name, char *detail)
         check_all_reachable(r, &(struct region_change){ .kind = REGION_CHANGE_REMOVE }, detail);
     if (e != ERR_OK)
         return e;
-    if (region_explain_if_last_replica(r, name, detail))
+    if (region_holds_last_replica(r, name, detail))
         return ERR_REGION_LAST_COPY;
     for (const struct region_prefix_rule *x = table->rules; x < table->rules + table->n_rules; x++)
         if (x->kind == REGION_HOME && span_equal(region_get_prefix_home(r, x), name))
@@ -216,9 +216,9 @@ static enum err check_removal(struct region *r, struct span name, char *detail)
 
 static enum err check_rule(struct region *r, const struct region_change *c, bool here, char *detail)
 {
-    if (region_explain_if_change_needs_force(r, c, detail))
+    if (region_change_needs_force(r, c, detail))
         return ERR_REGION_INSIDE;
-    if (region_explain_if_change_replaces_region(r, c, detail))
+    if (region_change_adds_and_removes_regions(r, c, detail))
         return ERR_REGION_LAST_COPY;
     enum err e = here ? check_all_reachable(r, c, detail) : ERR_OK;
     if (e != ERR_OK)
@@ -228,7 +228,7 @@ static enum err check_rule(struct region *r, const struct region_change *c, bool
         /* Another region will run the task. These errors only say that our region could not run it,
          * so ignore them. */
         return ERR_OK;
-    region_explain_why_prefix_cannot_be_shared(r, c->prefix, e, detail);
+    region_format_share_prefix_error(r, c->prefix, e, detail);
     return e;
 }
 
@@ -272,8 +272,7 @@ static enum err check_task(struct region *r, const struct region_admin_task *tas
     if (task->kind == REGION_TASK_HOME)
         return check_home(r, task, here, detail);
     if (task->kind == REGION_TASK_DRAIN && !task->force)
-        return region_explain_if_last_replica(r, task->region, detail) ? ERR_REGION_LAST_COPY
-                                                                       : ERR_OK;
+        return region_holds_last_replica(r, task->region, detail) ? ERR_REGION_LAST_COPY : ERR_OK;
     if (task->kind == REGION_TASK_DRILL && here)
         return check_all_reachable(r, NULL, detail);
     if (task->kind != REGION_TASK_REPAIR || !task->region.len)
@@ -282,13 +281,13 @@ static enum err check_task(struct region *r, const struct region_admin_task *tas
                                                : ERR_REGION_UNKNOWN;
 }
 
-enum err region_admin_task_validate(struct node *n, const struct region_admin_task *task, bool here,
-                                    struct arena *arena, const char **detail)
+enum err region_admin_task_validate(struct node *n, const struct region_admin_task *task,
+                                    bool is_local, struct arena *arena, const char **detail)
 {
     struct region *r = n->state.region;
     char *text = ARENA_ARRAY(arena, char, DETAIL_BYTES);
     text[0] = 0;
-    enum err e = region_active_table(r) ? check_task(r, task, here, text) : ERR_OK;
+    enum err e = region_active_table(r) ? check_task(r, task, is_local, text) : ERR_OK;
     *detail = text[0] ? text : NULL;
     return e;
 }

@@ -27,10 +27,10 @@ static void list_homes(const struct region *r, const char *label, bool own, stru
 }
 
 /* Returns the first region whose data here is more than `ms` stale, or NULL. */
-static const struct remote *find_stale_region(const struct region *r, int64_t ms)
+static const struct remote_region *find_stale_region(const struct region *r, int64_t ms)
 {
     for (size_t i = 0; i < r->remotes.n; i++) {
-        const struct remote *x = r->remotes.items[i];
+        const struct remote_region *x = r->remotes.items[i];
         for (size_t k = 0; k < region_active_table(r)->n_groups; k++) {
             uint32_t group = region_active_table(r)->groups[k].id;
             if (region_is_in_replication_group(region_active_table(r), x->name, group) &&
@@ -44,7 +44,7 @@ static const struct remote *find_stale_region(const struct region *r, int64_t ms
 
 static void drill_report(struct region *r, struct region_admin_task_run *t)
 {
-    const struct remote *x = find_stale_region(r, region_now_ms(r) - t->step_ms);
+    const struct remote_region *x = find_stale_region(r, region_now_ms(r) - t->step_ms);
     if (x) {
         EXPLAIN(t, "the drill is over, but writes of %s are still missing", x->channel.name);
         return;
@@ -58,8 +58,8 @@ static void drill_report(struct region *r, struct region_admin_task_run *t)
             "requests that it refused: %llu; new conflicts: %llu%.*s",
             SPAN_ARG(region_own_name(r)), (long long)t->task.drill_ms / 1000, outcome,
             (unsigned long long)t->exposed,
-            (unsigned long long)(region_count_refused_requests(r) + r->refused_by_followers -
-                                 t->refused),
+            (unsigned long long)(region_count_requests_refused_by_partition(r) +
+                                 r->refused_by_followers - t->refused),
             (unsigned long long)(region_get_stats(r->n->machine.region).conflicts - t->conflicts),
             SPAN_ARG(t->homes));
     slog(SLOG_INFO, "the drill is over", "report=%s", slog_quote(t->detail));
@@ -90,7 +90,7 @@ void task_drill_begin(struct region *r, struct region_admin_task_run *t)
     list_homes(r, "; the other regions could not write", true, &r->scratch);
     t->homes = arena_copy(&t->arena, buf_all(&r->scratch));
     t->exposed = count_own_records(r);
-    t->refused = region_count_refused_requests(r) + r->refused_by_followers;
+    t->refused = region_count_requests_refused_by_partition(r) + r->refused_by_followers;
     t->conflicts = region_get_stats(r->n->machine.region).conflicts;
     r->drill_until_ms = region_now_ms(r) + t->task.drill_ms;
     r->heartbeat_ms = 0;

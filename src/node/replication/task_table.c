@@ -23,7 +23,8 @@ void task_await_adoption(struct region *r, struct region_admin_task_run *t)
     bool removes = t->task.change.kind == REGION_CHANGE_REMOVE;
     bool settled = r->state != FEED_JOINING && !(removes && awaits_new_home(r));
     for (size_t i = 0; region_active_table(r) && i < region_active_table(r)->n_regions; i++) {
-        const struct remote *x = remote_region_find(r, region_active_table(r)->regions[i].name);
+        const struct remote_region *x =
+            remote_region_find(r, region_active_table(r)->regions[i].name);
         if (region_is_reachable(r, x) &&
             (x->epoch < region_get_current_table_epoch(r) || x->state == FEED_JOINING)) {
             EXPLAIN(t, "%s is still catching up", x->channel.name);
@@ -48,7 +49,7 @@ static enum err propose_change(struct region *r, const struct region_change *c, 
 static bool others_can_upgrade(const struct region *r, const struct region_table *table)
 {
     for (size_t i = 0; i < table->n_regions; i++) {
-        const struct remote *x = remote_region_find(r, table->regions[i].name);
+        const struct remote_region *x = remote_region_find(r, table->regions[i].name);
         if (!span_equal(table->regions[i].name, region_own_name(r)) &&
             !(remote_region_is_alive(r, x) && x->channel.up &&
               x->channel.version >= FEED_VERSION_UPGRADED))
@@ -62,7 +63,7 @@ void region_propose_version_upgrade(struct region *r)
     const struct regions *regions = r->n->machine.regions;
     const struct region_table *next = regions_proposed_table(regions);
     if (regions_are_all_upgraded(regions) || r->n->machine.level < MACHINE_LEVEL_REGIONS ||
-        !regions_local_region_is_first_in_group(regions, 1))
+        !regions_local_is_group_coordinator(regions, 1))
         return;
     bool ready = others_can_upgrade(r, region_active_table(r));
     if (ready && !next)
@@ -138,9 +139,9 @@ static void change_too_old(struct region *r, struct region_admin_task_run *t)
 void region_admin_task_report_blocking_region(struct region *r, struct region_admin_task_run *t)
 {
     const struct region_table *next = regions_proposed_table(r->n->machine.regions);
-    uint32_t awaited = regions_get_mask_of_missing_table_acks(r->n->machine.regions);
+    uint32_t awaited = regions_pending_table_ack_mask(r->n->machine.regions);
     for (size_t i = 0; next && i < next->n_regions; i++) {
-        const struct remote *x =
+        const struct remote_region *x =
             awaited >> i & 1 ? remote_region_find(r, next->regions[i].name) : NULL;
         if (!x)
             continue;
@@ -158,13 +159,13 @@ void region_admin_task_report_blocking_region(struct region *r, struct region_ad
 }
 
 /* Returns an unreachable region that has to confirm the task's change, or NULL. */
-static const struct remote *find_absent_confirmer(const struct region *r,
-                                                  const struct region_admin_task_run *t,
-                                                  uint32_t awaited,
-                                                  const struct region_table *table)
+static const struct remote_region *find_absent_confirmer(const struct region *r,
+                                                         const struct region_admin_task_run *t,
+                                                         uint32_t awaited,
+                                                         const struct region_table *table)
 {
     for (size_t i = 0; table && i < table->n_regions; i++) {
-        const struct remote *x = remote_region_find(r, table->regions[i].name);
+        const struct remote_region *x = remote_region_find(r, table->regions[i].name);
         bool heard = t->step == task_change_begin
                          ? region_is_reachable_for_table_change(r, x, &t->task.change)
                          : region_is_reachable(r, x);
@@ -178,8 +179,8 @@ static const struct remote *find_absent_confirmer(const struct region *r,
 static void report_stuck_proposal(struct region *r, struct region_admin_task_run *t)
 {
     const struct regions *regions = r->n->machine.regions;
-    const struct remote *x = find_absent_confirmer(
-        r, t, regions_get_mask_of_missing_table_acks(regions), regions_proposed_table(regions));
+    const struct remote_region *x = find_absent_confirmer(
+        r, t, regions_pending_table_ack_mask(regions), regions_proposed_table(regions));
     if (!x || region_now_ms(r) - t->step_ms < RETRY_MS)
         return;
     EXPLAIN(t, "the change waits for %s, which is away. It completes when %s is back%s",
@@ -199,7 +200,7 @@ static bool is_target(const struct region *r, const struct region_change *c)
  * exchanged all writes made under the old rule. */
 static void change_switch(struct region *r, struct region_admin_task_run *t)
 {
-    const struct remote *x = find_absent_confirmer(r, t, UINT32_MAX, region_active_table(r));
+    const struct remote_region *x = find_absent_confirmer(r, t, UINT32_MAX, region_active_table(r));
     if (is_target(r, &t->task.change)) {
         EXPLAIN(t, "the prefix cannot be written until all its regions have the same keys%s%s",
                 x ? ", and the change waits for " : "", x ? x->channel.name : "");
@@ -282,7 +283,7 @@ void task_change_logged(struct region *r, struct region_admin_task_run *t)
     bool early = region_now_ms(r) - t->begun_ms < RETRY_MS;
     t->proposed = ERR_OK;
     if (e == ERR_OK && (t->task.change.kind != REGION_CHANGE_WITHDRAW ||
-                        regions_get_mask_of_missing_table_acks(r->n->machine.regions))) {
+                        regions_pending_table_ack_mask(r->n->machine.regions))) {
         region_admin_task_set_step(r, t, change_confirm);
     } else if (e == ERR_REGION_JOINING) {
         await_copy(r, t, region_own_name(r));
@@ -299,7 +300,7 @@ void task_change_logged(struct region *r, struct region_admin_task_run *t)
             explain_repeated_removal(r, t);
         if (e == ERR_REGION_PENDING && t->task.change.kind == REGION_CHANGE_WITHDRAW)
             EXPLAIN(t, "another region has proposed this change; run the command there");
-        region_explain_why_prefix_cannot_be_shared(r, t->task.change.prefix, e, t->detail);
+        region_format_share_prefix_error(r, t->task.change.prefix, e, t->detail);
         region_admin_task_finish(t, e);
     }
 }
@@ -307,7 +308,7 @@ void task_change_logged(struct region *r, struct region_admin_task_run *t)
 bool region_admin_task_fail_if_last_replica(struct region *r, struct region_admin_task_run *t,
                                             struct span name)
 {
-    bool refused = !t->task.force && region_explain_if_last_replica(r, name, t->detail);
+    bool refused = !t->task.force && region_holds_last_replica(r, name, t->detail);
     if (refused)
         region_admin_task_finish(t, ERR_REGION_LAST_COPY);
     return refused;
@@ -324,7 +325,7 @@ static void keep_pending_removals(struct region *r, struct region_admin_task_run
     struct span *names = ARENA_ARRAY(&t->arena, struct span, REGIONS_MAX);
     c->names = names;
     c->n_names = 0;
-    if (!regions_get_mask_of_missing_table_acks(r->n->machine.regions) ||
+    if (!regions_pending_table_ack_mask(r->n->machine.regions) ||
         span_equal(c->name, region_own_name(r)))
         return;
     for (const struct region_info *x = table->regions; x < table->regions + table->n_regions; x++)
@@ -349,14 +350,14 @@ static bool refuse_change(struct region *r, struct region_admin_task_run *t)
     const struct region_change *c = &t->task.change;
     const struct region_table *table = region_active_table(r);
     bool removes = c->kind == REGION_CHANGE_REMOVE;
-    if (table && affects_other_regions(r, c) && region_auth_is_off_but_on_in_peers(r->sync, 1)) {
+    if (table && affects_other_regions(r, c) && region_auth_is_disabled_only_locally(r->sync, 1)) {
         region_admin_task_finish(t, ERR_REGION_AUTH_OFF);
     } else if (c->kind == REGION_CHANGE_UNSHARE && !table->upgraded) {
-        region_explain_why_prefix_cannot_be_shared(r, t->task.change.prefix, ERR_LEVEL, t->detail);
+        region_format_share_prefix_error(r, t->task.change.prefix, ERR_LEVEL, t->detail);
         region_admin_task_finish(t, ERR_LEVEL);
-    } else if (region_explain_if_change_needs_force(r, c, t->detail)) {
+    } else if (region_change_needs_force(r, c, t->detail)) {
         region_admin_task_finish(t, ERR_REGION_INSIDE);
-    } else if (region_explain_if_change_replaces_region(r, c, t->detail)) {
+    } else if (region_change_adds_and_removes_regions(r, c, t->detail)) {
         region_admin_task_finish(t, ERR_REGION_LAST_COPY);
     }
     return !t->step || (removes && region_admin_task_fail_if_last_replica(r, t, c->name));
@@ -367,14 +368,14 @@ static bool refuse_change(struct region *r, struct region_admin_task_run *t)
 static bool awaits_absent_region(struct region *r, struct region_admin_task_run *t)
 {
     const struct region_change *c = &t->task.change;
-    const struct remote *x = find_absent_confirmer(r, t, UINT32_MAX, region_active_table(r));
+    const struct remote_region *x = find_absent_confirmer(r, t, UINT32_MAX, region_active_table(r));
     int64_t waited_ms = region_now_ms(r) - t->begun_ms;
     if (!x || (c->force && c->kind == REGION_CHANGE_REMOVE) || c->kind == REGION_CHANGE_WITHDRAW ||
         c->kind == REGION_CHANGE_REJOIN || c->kind == REGION_CHANGE_URLS ||
         regions_local_region_removal_reason(r->n->machine.regions))
         return false;
-    region_explain_unreachable(r, "nothing was changed: every region must confirm this, and ",
-                               x->name, t->detail);
+    region_format_unreachable_error(r, "nothing was changed: every region must confirm this, and ",
+                                    x->name, t->detail);
     if (waited_ms >= RETRY_MS || waited_ms >= t->task.timeout_ms)
         region_admin_task_finish(t, ERR_REGION_UNREACHABLE);
     return true;

@@ -28,7 +28,8 @@ enum err region_propose_home_move(struct region *r, const struct region_home_mov
     bool removed =
         place.home.len && region_find_index_by_name(region_active_table(r), place.home) < 0;
     uint32_t group = removed ? 1 : place.group;
-    if (m->kind == REGION_MOVE_FORCE && group && region_auth_is_off_but_on_in_peers(r->sync, group))
+    if (m->kind == REGION_MOVE_FORCE && group &&
+        region_auth_is_disabled_only_locally(r->sync, group))
         return ERR_REGION_AUTH_OFF;
     buf_reset(&r->scratch);
     region_home_move_encode(m, &r->scratch);
@@ -36,7 +37,7 @@ enum err region_propose_home_move(struct region *r, const struct region_home_mov
     return region_propose_command(r, &c, t);
 }
 
-bool region_auth_is_on_but_off_in_peer(const struct region *r, struct span name)
+bool region_peer_has_auth_disabled(const struct region *r, struct span name)
 {
     return auth_enabled(r->n->machine.auth) && !region_sync_get_peer_status(r->sync, name).auth;
 }
@@ -50,7 +51,7 @@ static bool majority_lost_contact(const struct region *r, const struct region_ta
     if (!seconds || region_ms_since_heartbeat(r->n, t->regions[place].name) <= seconds * 1000)
         return false;
     for (size_t i = 0; i < t->n_regions; i++) {
-        const struct remote *x = remote_region_find(r, t->regions[i].name);
+        const struct remote_region *x = remote_region_find(r, t->regions[i].name);
         missing += remote_region_is_alive(r, x) && x->epoch == t->epoch &&
                    x->silences_s[place] >= (uint64_t)seconds;
     }
@@ -65,12 +66,12 @@ static bool is_successor(const struct region *r, uint32_t group, uint64_t old, b
     const struct region_table *t = region_active_table(r);
     int self = region_find_index_by_name(t, region_own_name(r));
     for (size_t i = 0; i < t->n_regions; i++) {
-        const struct remote *x = remote_region_find(r, t->regions[i].name);
+        const struct remote_region *x = remote_region_find(r, t->regions[i].name);
         if (!x || !region_is_in_replication_group(t, x->name, group) ||
             region_now_ms(r) - x->heard_ms > REGION_AWAY_MS)
             continue;
         bool eligible = x->state == FEED_UP && (removed || x->takes_homes) &&
-                        !region_auth_is_on_but_off_in_peer(r, x->name);
+                        !region_peer_has_auth_disabled(r, x->name);
         if (((int)i < self && eligible) ||
             region_staleness_ms(r->n, x->name, group) > REGION_AWAY_MS ||
             remote_region_last_applied_record(x, group, old) > region_last_applied(r, group, old))
@@ -237,8 +238,8 @@ static void scrub_conflict(struct node *n, const struct kv_version *v)
         return;
     struct span value =
         region_conflict_value_to_restore(n->machine.region, &c, kv_create_revision(v), &n->turn);
-    bool marks = !c.after_removal && region_conflict_postdates_secret_removal(
-                                         n->machine.region, &c, kv_create_revision(v));
+    bool marks = !c.after_removal && region_conflict_is_for_deleted_secret(n->machine.region, &c,
+                                                                           kv_create_revision(v));
     if (value.len == c.value.len && !marks)
         return;
     buf_open(&b, &n->alloc);
@@ -268,7 +269,7 @@ static bool resolve_denylist_conflict(struct node *n, const struct kv_version *v
     txn_require_unchanged(&t, n->machine.kv, c.key);
     /* Pass 0 as the current time, so that the revocation is restored even if it seems to have
      * expired. Our clock may be ahead. */
-    if (region_lost_denylist_value_revokes_more(c.value, now ? kv_value(now) : SPAN_NONE, 0))
+    if (region_denylist_value_is_stricter(c.value, now ? kv_value(now) : SPAN_NONE, 0))
         t.ops[t.n_ops++] =
             (struct kv_op){ .type = KV_OP_PUT, .put = { .key = c.key, .value = c.value } };
     txn_delete(&t, kv_key(v), SPAN_NONE);
@@ -318,7 +319,7 @@ static void leader_upkeep(struct region *r, const struct region_table *t)
     if (r->state == FEED_UP || r->state == FEED_JOINING)
         take_over_lost_homes(r, t);
     region_propose_version_upgrade(r);
-    home_lease_store_auto_failover_flag(r);
+    home_lease_persist_auto_failover_setting(r);
     replicated_auth_persist_sync_time(r);
     r->n->metrics.region_conflicts_dropped +=
         trim_to_conflict_limit(r->n, keys_prefix(KEYS_CONFLICT));

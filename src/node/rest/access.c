@@ -43,7 +43,7 @@ static void log_out(struct call *call)
     struct access_request *a = call->rest->access;
     bool his = span_starts(principal_name(call->caller.who), SPAN("oidc:"));
     if (his)
-        oidc_logout_url(call->node, SPAN_NONE, &call->arena, &a->back);
+        oidc_build_logout_url(call->node, SPAN_NONE, &call->arena, &a->back);
     f.logout_url = a->back;
     f.not_revoked = login_why_logout_keeps_credential(call);
     if (!login_revoke_callers_token(call))

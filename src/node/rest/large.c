@@ -97,7 +97,7 @@ static void refuse(struct large *x, enum err e, const char *detail)
     answer(x, &a);
 }
 
-static void respond_with_outcome(struct large *x, struct outcome *o)
+static void respond_with_outcome(struct large *x, struct change_outcome *o)
 {
     struct http_answer a;
     struct change_set *c = x->call->rest->change;
@@ -183,7 +183,7 @@ static void read_done(struct job *job)
     else if (x->err != ERR_OK)
         refuse(x, x->err, x->detail);
     else if (x->call->rest->change->n_faults)
-        respond_with_outcome(x, &(struct outcome){ .kind = OUTCOME_INVALID });
+        respond_with_outcome(x, &(struct change_outcome){ .kind = OUTCOME_INVALID });
     else
         begin_gather(x);
 }
@@ -246,7 +246,7 @@ static void gather_some(struct large *x)
     } else if (e != ERR_OK) {
         refuse(x, e, NULL);
     } else if (!more && c->n_faults) {
-        respond_with_outcome(x, &(struct outcome){ .kind = OUTCOME_INVALID });
+        respond_with_outcome(x, &(struct change_outcome){ .kind = OUTCOME_INVALID });
     } else if (!more) {
         x->phase = ARRANGING;
         submit(x, arrange_run, arrange_done);
@@ -296,12 +296,12 @@ static void validate_some(struct large *x)
         batch_planner_validate(x->gather, x->node->machine.kv, STEP_KEYS, &x->faults, &more);
     if (e != ERR_OK && x->faults.n) {
         x->node->metrics.checks_refused++;
-        respond_with_outcome(
-            x, &(struct outcome){ .kind = OUTCOME_RULE_VIOLATED, .err = e, .faults = x->faults });
+        respond_with_outcome(x, &(struct change_outcome){
+                                    .kind = OUTCOME_RULE_VIOLATED, .err = e, .faults = x->faults });
     } else if (e != ERR_OK) {
         refuse(x, e, NULL);
     } else if (!more && c->dry_run) {
-        respond_with_outcome(x, &(struct outcome){ .kind = OUTCOME_PLANNED });
+        respond_with_outcome(x, &(struct change_outcome){ .kind = OUTCOME_PLANNED });
     } else if (!more && find_overlapping_batch(x)) {
         rerun_request(x);
     } else if (!more && !exceeds_rate(x) && !deletes_too_much(x)) {
@@ -499,7 +499,7 @@ static bool share_of_batches_is_used_up(struct node *n, struct span user)
     return user_quota_is_exhausted(own, total, BATCHES_RUNNING_MAX);
 }
 
-void multi_txn_change_begin(struct call *call)
+void batch_handle_large_change_set(struct call *call)
 {
     struct node *n = call->node;
     struct change_set *c = call->rest->change;

@@ -19,4 +19,4 @@ enum err transaction_rate_limit_batch(struct call_request *request) MUST_CHECK;
 
 enum { LARGE_LISTED_MAX = 1000 /* changes listed in one response */ };
 /* Takes over a call whose changes may not fit in one transaction. */
-void multi_txn_change_begin(struct call *call);
+void batch_handle_large_change_set(struct call *call);

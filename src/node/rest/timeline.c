@@ -102,7 +102,7 @@ static bool step(struct node *n)
         const struct timeline_callbacks sight = { .may = may_read_key,
                                                   .may_read_range = may_read_range,
                                                   .context = x,
-                                                  .why = change_log_get_for_key_version };
+                                                  .why = change_log_get_message };
         bool more = timeline_scan_step(x->timeline, n->machine.kv, &sight, &n->apply);
         arena_reset(&n->apply);
         if (!more)

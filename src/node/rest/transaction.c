@@ -50,7 +50,7 @@ static void plan(struct call_request *request)
         rest->change->large = true;
     rest_prepare_change(rest, n->machine.kv, &call->arena, &a, &writes);
     if (rest->change->large) {
-        multi_txn_change_begin(call);
+        batch_handle_large_change_set(call);
         return;
     }
     if (!writes) {

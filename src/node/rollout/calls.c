@@ -140,7 +140,7 @@ static bool validate_start(struct request_state *a)
     struct call *call = a->call;
     struct rollout_start *s = &a->ask->start;
     struct http_answer out;
-    struct outcome o;
+    struct change_outcome o;
     s->set->world = call->rest->world;
     s->wave_limits = call->node->machine.level >= MACHINE_LEVEL_WAVE_LIMITS;
     rollout_validate_start_request(s, call->node->machine.kv, &call->arena, &o);
@@ -234,12 +234,12 @@ static void try_gates(void *context)
             continue;
         *g = (struct rollout_gate_query){ .heard = on_gate_trial, .context = a };
         struct rollout_gate_result said =
-            !rollout_plan_has_flags_or_configs(&r->plan, false) &&
+            !rollout_plan_has_change_of_kind(&r->plan, false) &&
                     rollout_promql_uses_host_vars(r->plan.gates[i].text)
                 ? rollout_make_gate_result(ROLLOUT_HOLDS,
                                            "flags go by users, so $in and $out have no hosts")
-                : rollout_gate_query(a->call->node, g, r, i, client_census_get_clients(a->census),
-                                     true);
+                : rollout_gate_start_query(a->call->node, g, r, i,
+                                           client_census_get_clients(a->census), true);
         if (!g->job) {
             on_gate_trial(g, said);
             return;

@@ -28,7 +28,7 @@ struct driver {
 
 static bool leads(struct node *n)
 {
-    return replica_is_leader(n) && replica_is_established_leader(n) &&
+    return replica_is_leader(n) && replica_is_caught_up_leader(n) &&
            !transfer_is_loading_snapshot(n) && cluster_can_serve_reads(n) &&
            !n->state.rollouts->ended;
 }
@@ -155,7 +155,8 @@ static void query_gates(struct driver *d, const struct rollout *r, const struct 
                                                 d->node->params.rollout_gate_interval_ms))
             continue;
         *a = (struct rollout_gate_query){ .heard = on_gate_result, .context = d };
-        struct rollout_gate_result answer = rollout_gate_query(d->node, a, r, i, f->census, false);
+        struct rollout_gate_result answer =
+            rollout_gate_start_query(d->node, a, r, i, f->census, false);
         if (!a->job)
             on_gate_result(a, answer);
     }

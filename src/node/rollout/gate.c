@@ -212,9 +212,10 @@ static struct rollout_gate_result without_hosts(const struct rollout *r,
     return rollout_make_gate_result(ROLLOUT_HOLDS, "no client has told a host for $in or $out");
 }
 
-struct rollout_gate_result rollout_gate_query(struct node *n, struct rollout_gate_query *a,
-                                              const struct rollout *r, size_t gate,
-                                              const struct rollout_census *clients, bool trial)
+struct rollout_gate_result rollout_gate_start_query(struct node *n, struct rollout_gate_query *a,
+                                                    const struct rollout *r, size_t gate,
+                                                    const struct rollout_census *clients,
+                                                    bool is_preflight)
 {
     const struct rollout_gate *g = &r->plan.gates[gate];
     struct span url = address_of(n, g);
@@ -239,8 +240,8 @@ struct rollout_gate_result rollout_gate_query(struct node *n, struct rollout_gat
     if (g->kind == ROLLOUT_HOOK) {
         j->fetch.url = arena_text(&j->arena, url);
         j->fetch.json = arena_format(&j->arena, "{\"rollout\":%lld,\"wave\":%zu}",
-                                     trial ? 0 : (long long)r->id, r->state.n_waves);
-    } else if (!make_query(j, url, g, clients) && !trial) {
+                                     is_preflight ? 0 : (long long)r->id, r->state.n_waves);
+    } else if (!make_query(j, url, g, clients) && !is_preflight) {
         job_free(j);
         return without_hosts(r, clients);
     }

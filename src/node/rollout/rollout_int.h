@@ -65,10 +65,11 @@ struct rollout_gate_query {
 /* Returns false, and logs the reason, if a configured Prometheus or hook URL is invalid. */
 bool rollout_gate_validate_configured_urls(struct node *n);
 /* Queries a gate. If it returns ROLLOUT_PENDING, the result is passed to the callback a->heard
- * later. `trial` is true when the gate is tested before the rollout starts. */
-struct rollout_gate_result rollout_gate_query(struct node *n, struct rollout_gate_query *a,
-                                              const struct rollout *r, size_t gate,
-                                              const struct rollout_census *clients, bool trial);
+ * later. `is_preflight` is true when the gate is tested before the rollout starts. */
+struct rollout_gate_result rollout_gate_start_query(struct node *n, struct rollout_gate_query *a,
+                                                    const struct rollout *r, size_t gate,
+                                                    const struct rollout_census *clients,
+                                                    bool is_preflight);
 void rollout_gate_cancel_query(struct rollout_gate_query *a);
 
 /* ---- driver.c ---- */

@@ -48,10 +48,10 @@ static void remove_old(struct node *n)
 
 static void on_tick(struct node *n)
 {
-    if (!rollout_get_active_set_change_revision(config_get_rollout_index(n)))
+    if (!rollout_active_set_mod_revision(config_get_rollout_index(n)))
         return; /* no rollout has ever existed */
     rollout_reconcile_control_loops(n);
-    if (!replica_is_established_leader(n) || transfer_is_loading_snapshot(n))
+    if (!replica_is_caught_up_leader(n) || transfer_is_loading_snapshot(n))
         return;
     rollout_remove_old_reports(n);
     if (replica_in_home_region(n))

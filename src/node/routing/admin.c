@@ -53,7 +53,7 @@ static void on_task_done(void *context, const struct region_result *result)
 static void on_call_gone(struct call *call)
 {
     audit(call, ERR_REGION_WAITING);
-    region_admin_task_cancel_without_callback(call->node, ((struct task *)call->work)->running);
+    region_admin_task_cancel_callback(call->node, ((struct task *)call->work)->running);
 }
 
 static const struct work_ops running = { .gone = on_call_gone };
@@ -250,7 +250,7 @@ static void run(struct call_request *request)
     call_detach_request(request);
     if (!has_valid_peers(call))
         call_end(call, ERR_REGION_URLS);
-    else if (!merge_webhook_url_is_allowed(call->rest->regions->webhook, &call->arena))
+    else if (!conflict_webhook_url_is_allowed(call->rest->regions->webhook, &call->arena))
         call_refuse_http(call, ERR_BAD_REQUEST, "/webhook: must be https, or http to this machine");
     else if (verb == REGIONS_EXPLAIN && call->node->machine.regions)
         routing_handle_geodns_explain(call);
@@ -275,7 +275,7 @@ void regions_handle_rest(struct call *call)
     static const struct call_resource user = { .verb = CALL_USER }, admin = { .verb = CALL_ADMIN };
     enum region_verb verb = call->rest->regions->verb;
     if (verb == REGIONS_HEALTH) {
-        routing_handle_traffic_health_check(call);
+        routing_handle_load_balancer_health_check(call);
         return;
     }
     struct call_request *request = ARENA_NEW(&call->arena, struct call_request);

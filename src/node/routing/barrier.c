@@ -17,7 +17,7 @@ void routing_update_caught_up_flag(struct node *n)
     f->caught_up = f->caught_up || (!transfer_is_loading_snapshot(n) && replica_is_caught_up(n));
 }
 
-void read_barrier_on_state_dropped(struct node *n)
+void read_barrier_on_state_machine_dropped(struct node *n)
 {
     n->state.federation->caught_up = false;
     n->state.federation->push_token_revision = 0;
@@ -112,7 +112,7 @@ bool read_barrier_wait_if_needed(const struct routing_call_state *probe,
         replica_can_skip_read_index(n))
         return false;
     call->waiter.needs_leader |= call->bounded;
-    if (waiter_lacks_required_leader(n, &call->waiter)) {
+    if (waiter_required_leader_is_missing(n, &call->waiter)) {
         call_end(call, ERR_NO_LEADER);
     } else if (f->n_at_barrier >= (size_t)n->params.pending_max) {
         call_end(call, ERR_TOO_MANY_REQUESTS);

@@ -41,7 +41,7 @@ static enum err authorize(struct call *call, const struct region_conflict *c, bo
     if (c->space != REGION_KEY)
         return call_authorize(call, call_acl_resource_for_key(CALL_ADMIN, c->key));
     enum err e = ERR_OK;
-    if (keys_get_raw_access_protection(c->key, SPAN_NONE) == KEYS_RAW_HIDDEN)
+    if (keys_get_range_protection_level(c->key, SPAN_NONE) == KEYS_RAW_HIDDEN)
         e = call_authorize(call,
                            call_acl_resource_for_prefix(CALL_READ, KEYS_RESERVED, &call->arena));
     return e == ERR_OK ? call_authorize(call, call_acl_resource_for_key(verb, c->key)) : e;
@@ -588,7 +588,7 @@ static void restore(struct call *call, const struct region_conflict *c)
                          "restoring this write may bring back a credential, permission or key that "
                          "was revoked or destroyed; review it, and use force to restore it");
     } else if (is_of_replaced_transit_key(m->kv, call->regional->restoring) &&
-               conflict_key_currently_holds_keyring(call, c)) {
+               conflict_key_is_keyring(call, c)) {
         call_refuse_http(call, ERR_PRECONDITION,
                          "this transit key has been deleted and created again since the conflict; "
                          "discard the conflict");
@@ -596,7 +596,7 @@ static void restore(struct call *call, const struct region_conflict *c)
         session_record_accessed_key_range(routing_get_call_state(call), c->key, SPAN_NONE);
         forward_call_to_region(routing_get_call_state(call), writer, FORWARD_MS,
                                on_restored_at_home);
-    } else if (conflict_key_currently_holds_keyring(call, c)) {
+    } else if (conflict_key_is_keyring(call, c)) {
         if (conflict_can_merge_keyring(call, c))
             discard(call, (struct conflict *)call->work);
     } else if (refusal) {

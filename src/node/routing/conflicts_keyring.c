@@ -40,7 +40,7 @@ static struct keyring_loss loss_of(struct call *call, const struct region_confli
                                               !now && c->won.number, &call->arena);
 }
 
-bool conflict_key_currently_holds_keyring(struct call *call, const struct region_conflict *c)
+bool conflict_key_is_keyring(struct call *call, const struct region_conflict *c)
 {
     const struct kv_version *now = kv_get(call->node->machine.kv, c->key, 0);
     if (c->space != REGION_KEY || !store_key_holds_keyring(c->key) || !now)
@@ -65,7 +65,7 @@ void conflict_archive_replaced_keyring(struct call *call, const struct region_co
         (struct kv_op){ .type = KV_OP_PUT, .put = { .key = keep.name, .value = keep.value } };
     /* Remove the markers that list this key ring's deleted versions. A version that we archive here
      * may have been deleted and later restored, and its old marker would hide the archived copy. */
-    struct span deletions = keyring_entry_key_prefix(KEYRING_DELETED, c->key, &call->arena);
+    struct span deletions = keyring_archive_key_prefix(KEYRING_DELETED, c->key, &call->arena);
     txn_delete(t, deletions, kv_prefix_end(deletions, &call->arena));
 }
 

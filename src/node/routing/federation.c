@@ -126,7 +126,7 @@ static bool open(struct node *n)
 static void tick(struct node *n)
 {
     routing_update_caught_up_flag(n);
-    forward_decline_if_cut_off(n);
+    forward_reject_incoming_if_partitioned(n);
     flag_overrides_tick(n);
 }
 
@@ -151,6 +151,6 @@ const struct subsystem federation_subsystem = { .name = "federation",
                                                 .open = open,
                                                 .end = end,
                                                 .close = close,
-                                                .dropped = read_barrier_on_state_dropped,
+                                                .dropped = read_barrier_on_state_machine_dropped,
                                                 .reauthorize = forward_reauthorize_blocking_queries,
                                                 .tick = tick };

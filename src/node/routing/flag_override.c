@@ -90,7 +90,7 @@ bool flag_override_try_disable_in_local_region(struct routing_call_state *x)
     return true;
 }
 
-static bool is_put_below(const struct kv_op *op, enum keys_name row)
+static bool is_put_below(const struct kv_op *op, enum keys_prefix_id row)
 {
     return op->type == KV_OP_PUT && span_starts(op->put.key, keys_prefix(row));
 }
@@ -245,7 +245,7 @@ static void end_override(struct node *n, const struct kv_version *override, stru
     txn_put(&t, keys_prefix(KEYS_PENDING), &empty);
     const struct kv_version *now = stored_flag(n, key);
     if (!now || !is_off_for_everybody(n, now, override))
-        region_report_lost_override(n, &t, key, !now);
+        region_raise_lost_flag_override_alarm(n, &t, key, !now);
     struct request r = txn_to_request(&t, true);
     r.author = SPAN("regions");
     if (replica_propose(n, &r, NULL, 0) == ERR_OK)
@@ -367,7 +367,7 @@ void flag_overrides_tick(struct node *n)
         if (!f->deliveries.items[i]->forwarding &&
             loop_now_ms(n->loop) >= f->deliveries.items[i]->retry_ms)
             forget_delivery(n, i);
-    if (!replica_is_established_leader(n) || !cluster_can_serve_reads(n) || n->state.stopping ||
+    if (!replica_is_caught_up_leader(n) || !cluster_can_serve_reads(n) || n->state.stopping ||
         !n->machine.regions || n->machine.level < MACHINE_LEVEL_REGIONS)
         return;
     struct region_key_placement place = region_get_key_placement(n->machine.regions, HOME_KEY);

@@ -50,7 +50,7 @@ static void copy_response(struct routing_call_state *x, const struct feed_answer
     out->status = (int)a->status;
     out->body = arena_copy(arena, a->body);
     for (struct span in = arena_copy(arena, a->headers); read_header(&in, &h);) {
-        struct session fresh = { 0 };
+        struct session_tokens fresh = { 0 };
         if (span_is(h.name, REGION_HEADER))
             x->answerer = h.value;
         else if (span_is(h.name, DECLINED_HEADER))
@@ -487,7 +487,7 @@ void forward_handle_incoming_request(struct node *n, struct region_caller caller
     node_request_loop_iteration(n);
 }
 
-void forward_decline_if_cut_off(struct node *n)
+void forward_reject_incoming_if_partitioned(struct node *n)
 {
     struct federation *f = n->state.federation;
     for (struct incoming *in = f->incoming && is_cut_off(n) ? f->incoming : NULL; in;) {

@@ -119,7 +119,7 @@ static void check_and_resume(struct routing_call_state *x)
     x->local_read->go_on(x->call);
 }
 
-bool routing_defer_read_if_stale(struct call *call, void (*go_on)(struct call *call))
+bool routing_defer_read_if_stale(struct call *call, void (*resume)(struct call *call))
 {
     enum err e = call->method ? ERR_OK : federation_hooks.head(call, &call->http);
     if (e != ERR_OK) {
@@ -138,14 +138,14 @@ bool routing_defer_read_if_stale(struct call *call, void (*go_on)(struct call *c
      * here, because its Vault token is checked later. */
     x->anonymous = !routing_is_authenticated(call);
     x->reads = !call_vault(call);
-    wait_until_ready(x, HOME_KEY, SPAN_NONE, go_on, check_and_resume);
+    wait_until_ready(x, HOME_KEY, SPAN_NONE, resume, check_and_resume);
     return true;
 }
 
 /* Checks that this region's data is recent enough for an xDS stream. If not, rejects the call and
  * returns false. It does not wait for the region to catch up, because xDS clients reconnect by
  * themselves. */
-bool routing_check_stream_freshness(struct call *call)
+bool routing_check_stream_staleness(struct call *call)
 {
     if (!demands_consistency(call) || !routing_is_authenticated(call))
         return true;
@@ -194,7 +194,7 @@ static void resume_unchecked(struct routing_call_state *x)
     x->local_read->go_on(x->call);
 }
 
-bool routing_defer_rest_read_if_stale(struct call *call, void (*go_on)(struct call *call))
+bool routing_defer_rest_read_if_stale(struct call *call, void (*resume)(struct call *call))
 {
     int route = call->rest->route;
     bool streams = rest_is_event_stream(call->rest) || route == ROUTE_SNAPSHOT;
@@ -217,14 +217,14 @@ bool routing_defer_rest_read_if_stale(struct call *call, void (*go_on)(struct ca
     struct routing_call_state *x = routing_get_call_state(call);
     x->reads = true;
     if (route == ROUTE_SNAPSHOT)
-        wait_until_ready(x, SPAN("\0"), SPAN("\0"), go_on, check_and_resume);
+        wait_until_ready(x, SPAN("\0"), SPAN("\0"), resume, check_and_resume);
     else
-        wait_until_ready(x, HOME_KEY, SPAN_NONE, go_on,
+        wait_until_ready(x, HOME_KEY, SPAN_NONE, resume,
                          route == ROUTE_SAY ? resume_unchecked : check_and_resume);
     return true;
 }
 
-bool routing_check_subscribe_freshness(struct call *call)
+bool routing_check_subscription_staleness(struct call *call)
 {
     struct routing_call_state *x = call->regional;
     if (!x || !x->local_read)

@@ -303,7 +303,7 @@ static bool route_rest(struct call *call, void (*go_on)(struct call *call))
 {
     const struct rest_call *c = call->rest;
     if (call_has_session_token(call) && (rest_needs_home_region(c) || rest_is_raw_kv_request(c)) &&
-        session_reject_token_if_no_region_table(call))
+        session_reject_token_if_not_federated(call))
         return true;
     if (!call->node->machine.regions)
         return false;
@@ -416,7 +416,7 @@ static bool route_message(struct call *call, struct request *r, struct span byte
         routing_get_call_state(call)->message = arena_copy(&call->arena, bytes);
         return true;
     }
-    if (session_reject_token_if_no_region_table(call) || refuse_arriving(&probe))
+    if (session_reject_token_if_not_federated(call) || refuse_arriving(&probe))
         return true;
     bool global = call_requests_region_quorum(call) && call->node->machine.regions;
     if ((!(probe.groups | probe.absent) && !probe.key.len && !global) ||
@@ -602,9 +602,10 @@ const struct regional_hooks federation_hooks = { .head = on_head,
                                                  .rest = on_rest_request,
                                                  .message = on_message,
                                                  .local_read = routing_defer_read_if_stale,
-                                                 .may_subscribe = routing_check_subscribe_freshness,
-                                                 .may_stream = routing_check_stream_freshness,
-                                                 .push_token = session_token_for_push_messages,
+                                                 .may_subscribe =
+                                                     routing_check_subscription_staleness,
+                                                 .may_stream = routing_check_stream_staleness,
+                                                 .push_token = session_token_for_configs_and_flags,
                                                  .propose = on_propose,
                                                  .moved = on_home_moved,
                                                  .deletes = reject_mass_deletion,

@@ -42,7 +42,7 @@ struct federation {
     VEC(struct routing_call_state *) blocking; /* Consul queries that wait in another region */
     struct incoming *incoming;
     size_t n_incoming, n_forwarded, n_at_barrier;
-    struct buf push_token; /* the cached result of session_token_for_push_messages */
+    struct buf push_token; /* the cached result of session_token_for_configs_and_flags */
     int64_t push_token_revision;
     bool caught_up; /* this member has caught up with the leader since it loaded its state */
     /* State for merging conflicts through webhooks; NULL until a prefix has a webhook. */
@@ -56,7 +56,7 @@ struct federation {
 struct routing_call_state {
     struct work work; /* active while the call waits or is forwarded */
     struct call *call;
-    struct session session;
+    struct session_tokens session;
     /* the replication groups that the call accesses, as a bit mask of table indexes */
     uint32_t groups;
     /* Bit mask of the accessed replication groups that this region does not belong to. */
@@ -151,11 +151,11 @@ bool routing_reject_on_standby(struct call *call, enum err e);
 
 /* ---- local_read.c: the functions that take over a call return true if they did ---- */
 
-bool routing_defer_read_if_stale(struct call *call, void (*go_on)(struct call *call));
-bool routing_defer_rest_read_if_stale(struct call *call, void (*go_on)(struct call *call));
+bool routing_defer_read_if_stale(struct call *call, void (*resume)(struct call *call));
+bool routing_defer_rest_read_if_stale(struct call *call, void (*resume)(struct call *call));
 bool routing_defer_watch_if_stale(struct call *call, const struct request *r, struct span message);
-bool routing_check_subscribe_freshness(struct call *call); /* false if it rejected the call */
-bool routing_check_stream_freshness(struct call *call);    /* false if it rejected the call */
+bool routing_check_subscription_staleness(struct call *call); /* false if it rejected the call */
+bool routing_check_stream_staleness(struct call *call);       /* false if it rejected the call */
 
 /* ---- barrier.c ---- */
 
@@ -168,7 +168,7 @@ bool read_barrier_wait_if_needed(const struct routing_call_state *routing,
                                  void (*resume)(struct call *call));
 /* Sets federation.caught_up once this member has caught up with its leader after loading state. */
 void routing_update_caught_up_flag(struct node *n);
-void read_barrier_on_state_dropped(struct node *n);
+void read_barrier_on_state_machine_dropped(struct node *n);
 
 /* ---- session.c ---- */
 
@@ -181,10 +181,10 @@ bool session_token_has_newer_region_table(const struct call *call);
 /* If the call has a session token but this cluster has no region table, rejects the call and
  * returns true. The cluster may be an empty replacement for a lost region, so ignoring the token
  * could hide the client's earlier writes. */
-bool session_reject_token_if_no_region_table(struct call *call);
+bool session_reject_token_if_not_federated(struct call *call);
 /* Returns a session token that covers this member's current configs and flags. The span is valid
  * until the state changes. */
-struct span session_token_for_push_messages(struct node *n);
+struct span session_token_for_configs_and_flags(struct node *n);
 /* Records that the call accesses the replication groups of this key or range. */
 void session_record_accessed_key_range(struct routing_call_state *x, struct span key,
                                        struct span range_end);
@@ -221,7 +221,7 @@ void forward_handle_incoming_request(struct node *n, struct region_caller caller
 void forward_abort_all_incoming(struct node *n);
 /* If this member is cut off from its cluster, declines the forwarded requests that have not written
  * anything yet, so that the sending region can try another member. */
-void forward_decline_if_cut_off(struct node *n);
+void forward_reject_incoming_if_partitioned(struct node *n);
 
 /* ---- quorum.c ---- */
 
@@ -255,7 +255,7 @@ void flag_overrides_close(struct node *n);
 /* ---- merging.c ---- */
 
 /* True if the merge webhook's URL is empty, or is https, or is http to this machine. */
-bool merge_webhook_url_is_allowed(struct span webhook, struct arena *arena);
+bool conflict_webhook_url_is_allowed(struct span webhook, struct arena *arena);
 
 /* ---- deletions.c ---- */
 
@@ -268,7 +268,7 @@ void mass_delete_guard_close(struct node *n);
 void regions_respond_status(struct call *call);
 void regions_respond_data_loss_preview(struct call *call);
 void routing_handle_geodns_explain(struct call *call);
-void routing_handle_traffic_health_check(struct call *call);
+void routing_handle_load_balancer_health_check(struct call *call);
 void conflicts_handle_request(struct call *call);
 
 /* ---- conflicts_keyring.c ---- */
@@ -276,7 +276,7 @@ void conflicts_handle_request(struct call *call);
 struct txn;
 /* True if the conflict's store key currently holds a key ring (a set of encryption keys), which
  * restoring the conflict must not overwrite. */
-bool conflict_key_currently_holds_keyring(struct call *call, const struct region_conflict *c);
+bool conflict_key_is_keyring(struct call *call, const struct region_conflict *c);
 /* Adds to t a write that saves the encryption keys which would be lost by restoring the conflict's
  * losing write. */
 void conflict_archive_replaced_keyring(struct call *call, const struct region_conflict *c,

@@ -30,7 +30,7 @@ bool session_token_has_newer_region_table(const struct call *call)
     return false;
 }
 
-bool session_reject_token_if_no_region_table(struct call *call)
+bool session_reject_token_if_not_federated(struct call *call)
 {
     if (!call_has_session_token(call) || regions_current_table(call->node->machine.regions) ||
         !routing_is_authenticated(call))
@@ -82,7 +82,7 @@ static bool may_have_changed_group(const struct routing_call_state *x,
     const struct region_table *t = table_of(x);
     const struct region_table *next = regions_proposed_table(x->call->node->machine.regions);
     uint64_t known = next && !span_equal(t->target.prefix, place.rule) ? next->epoch : t->epoch;
-    const struct session *s = &x->call->regional->session;
+    const struct session_tokens *s = &x->call->regional->session;
     for (size_t i = 0; i < s->n; i++)
         if (s->items[i].epoch > known && s->items[i].group != place.group)
             return !keys_is_reserved(place.rule);
@@ -199,7 +199,7 @@ static enum err coverage(const struct routing_call_state *x)
         for (size_t k = 0; k < t->seen.n; k++)
             if (region_vector_get(region_applied_version_vector(s, t->group),
                                   t->seen.items[k].origin) <
-                region_required_record_for_dependency(s, t->group, t->seen.items[k]))
+                region_resolve_dependency_record_number(s, t->group, t->seen.items[k]))
                 return ERR_SESSION_NOT_READY;
     }
     return ERR_OK;
@@ -335,7 +335,7 @@ static struct session_token current_token(const struct machine *m, uint32_t grou
 {
     return (struct session_token){ regions_local_name(m->regions), (uint64_t)kv_revision(m->kv),
                                    regions_current_table(m->regions)->epoch, group,
-                                   region_visible_version_vector(m->region, group, arena) };
+                                   region_client_visible_version_vector(m->region, group, arena) };
 }
 
 static struct span token_of(struct routing_call_state *x)
@@ -351,7 +351,7 @@ static struct span token_of(struct routing_call_state *x)
     return session_encode_tokens(&x->session, arena);
 }
 
-struct span session_token_for_push_messages(struct node *n)
+struct span session_token_for_configs_and_flags(struct node *n)
 {
     struct federation *f = n->state.federation;
     struct region_key_placement place = region_get_key_placement(n->machine.regions, HOME_KEY);
@@ -362,8 +362,8 @@ struct span session_token_for_push_messages(struct node *n)
         arena_open_small(&scratch, &n->alloc);
         struct session_token now = current_token(&n->machine, place.group, &scratch);
         buf_reset(&f->push_token);
-        buf_span(&f->push_token,
-                 session_encode_tokens(&(struct session){ .items = &now, .n = 1 }, &scratch));
+        buf_span(&f->push_token, session_encode_tokens(
+                                     &(struct session_tokens){ .items = &now, .n = 1 }, &scratch));
         f->push_token_revision = kv_revision(n->machine.kv);
         arena_close(&scratch);
     }

@@ -61,7 +61,7 @@ void routing_handle_geodns_explain(struct call *call)
     json_response_send(call, &a);
 }
 
-void routing_handle_traffic_health_check(struct call *call)
+void routing_handle_load_balancer_health_check(struct call *call)
 {
     const struct catalog_regions *regions = registry_remote_catalogs(call->node);
     struct json_response a;

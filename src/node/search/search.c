@@ -150,7 +150,7 @@ static struct span find_author(struct search *s, struct span key, struct secret_
             break;
     }
     const struct kv_version *first = writes[i - 1];
-    bool known = i < n || timeline_did_write_add_secret_version(kv, first, scratch);
+    bool known = i < n || timeline_write_added_secret_version(kv, first, scratch);
     return known ? kv_author(kv, first) : SPAN_NONE;
 }
 
@@ -193,7 +193,7 @@ static void visit_key(struct search *s, const struct kv_version *v, struct span 
 
 static void scan_keys(struct search *s)
 {
-    static const enum keys_name roots[] = {
+    static const enum keys_prefix_id roots[] = {
         [SEARCH_CONFIG] = KEYS_CONFIG, [SEARCH_FLAG] = KEYS_FLAG, [SEARCH_SECRET] = KEYS_SECRET
     };
     const struct kv *kv = s->request.call->node->machine.kv;

@@ -3,7 +3,7 @@
 #include "base/text.h"
 #include "node/secrets/secret_int.h"
 
-struct span seal_encode_join_info(struct node *n)
+struct span seal_encode_info_for_joining_member(struct node *n)
 {
     const struct kv_version *config = seal_find_config(n);
     struct secret_keys roots;

@@ -61,7 +61,7 @@ static bool was_deleted(const struct kv_range_result *deletions, const struct se
 static void drop_deleted(struct node *n, struct span at, struct archived_keyrings *kept)
 {
     struct kv_range_result deletions =
-        entries_below(n, keyring_entry_key_prefix(KEYRING_DELETED, at, &n->turn), 0);
+        entries_below(n, keyring_archive_key_prefix(KEYRING_DELETED, at, &n->turn), 0);
     size_t rings = 0;
     for (size_t i = 0; i < kept->n; i++) {
         struct secret_keys ring = kept->items[i];
@@ -75,14 +75,14 @@ static void drop_deleted(struct node *n, struct span at, struct archived_keyring
     kept->n = rings;
 }
 
-struct archived_keyrings key_archive_read(struct node *n, struct span at)
+struct archived_keyrings key_archive_read(struct node *n, struct span ring_key)
 {
     struct archived_keyrings out = { 0 };
     if (!n->machine.regions && !has_inherited_keys(n))
         return out;
     const struct kv_range_result found[] = {
-        entries_below(n, keyring_entry_key_prefix(KEYRING_KEPT, at, &n->turn), 0),
-        entries_below(n, keyring_entry_key_prefix(KEYRING_NEW, at, &n->turn), 0)
+        entries_below(n, keyring_archive_key_prefix(KEYRING_KEPT, ring_key, &n->turn), 0),
+        entries_below(n, keyring_archive_key_prefix(KEYRING_NEW, ring_key, &n->turn), 0)
     };
     out.items = ARENA_ARRAY(&n->turn, struct secret_keys, found[0].n + found[1].n + 1);
     for (size_t k = 0; k < 2; k++)
@@ -90,7 +90,7 @@ struct archived_keyrings key_archive_read(struct node *n, struct span at)
             out.n += secret_keys_read(kv_value(found[k].items[i]), &n->turn, &out.items[out.n]) ==
                      ERR_OK;
     if (out.n)
-        drop_deleted(n, at, &out);
+        drop_deleted(n, ring_key, &out);
     return out;
 }
 
@@ -221,12 +221,12 @@ static void put(struct txn *t, struct span key, struct span value)
     txn_put(t, key, &b);
 }
 
-void key_archive_add_keys(struct node *n, struct txn *t, struct span at,
+void key_archive_add_keys(struct node *n, struct txn *t, struct span ring_key,
                           const struct secret_keys *keys)
 {
     if (!keeps_keys(n) || !keys->n)
         return;
-    struct keyring_entry e = keyring_encode_entry(KEYRING_KEPT, at, keys, t->arena);
+    struct keyring_entry e = keyring_encode_archive_entry(KEYRING_KEPT, ring_key, keys, t->arena);
     put(t, e.name, e.value);
 }
 
@@ -292,14 +292,14 @@ void key_archive_delete_range(struct node *n, struct txn *t, struct span from, s
  * copies of those versions arrive later from another region, they are ignored. The marker is
  * written only if the home region was ever moved by force, because no such copies exist
  * otherwise. */
-void key_archive_record_deletion(struct node *n, struct txn *t, struct span at)
+void key_archive_record_deletion(struct node *n, struct txn *t, struct span ring_key)
 {
     struct secret_keys ring;
     struct buf b;
-    if (!regions_get_key_failover_epoch(n->machine.regions, at) ||
-        seal_read_ring(n, at, &ring) != ERR_OK || !ring.n)
+    if (!regions_get_key_failover_epoch(n->machine.regions, ring_key) ||
+        seal_read_ring(n, ring_key, &ring) != ERR_OK || !ring.n)
         return;
-    struct archived_keyrings kept = key_archive_read(n, at);
+    struct archived_keyrings kept = key_archive_read(n, ring_key);
     buf_open(&b, t->arena->alloc);
     for (size_t i = 0; i <= kept.n; i++) {
         const struct secret_keys *keys = i < kept.n ? &kept.items[i] : &ring;
@@ -308,8 +308,10 @@ void key_archive_record_deletion(struct node *n, struct txn *t, struct span at)
     }
     uint64_t hash = siphash((struct siphash_key){ 0, 0 }, buf_all(&b), SPAN_NONE);
     struct span id = arena_format_span(t->arena, "%016" PRIx64, hash);
-    txn_put(t, ARENA_JOIN(t->arena, keyring_entry_key_prefix(KEYRING_DELETED, at, t->arena), id),
-            &b);
+    txn_put(
+        t,
+        ARENA_JOIN(t->arena, keyring_archive_key_prefix(KEYRING_DELETED, ring_key, t->arena), id),
+        &b);
 }
 
 /* Replicates to the other regions the encryption keys that the state machine has saved locally

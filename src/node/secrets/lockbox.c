@@ -2,16 +2,16 @@
  * API. */
 #include "node/secrets/secret_int.h"
 
-static struct ring mesh_ring(void)
+static struct key_ring mesh_ring(void)
 {
-    return (struct ring){ .at = SPAN(SECRET_MESH "authority"),
-                          .purpose = SECRET_OF_MESH,
-                          .name = SPAN("authority") };
+    return (struct key_ring){ .at = SPAN(SECRET_MESH "authority"),
+                              .purpose = SECRET_OF_MESH,
+                              .name = SPAN("authority") };
 }
 
 bool secrets_ensure_ca_wrapping_key(struct call *call, enum err *e)
 {
-    struct ring ring = mesh_ring();
+    struct key_ring ring = mesh_ring();
     if (seal_ensure_root_key(call, e))
         return true;
     if (*e != ERR_OK || secrets_store_get(call->node, ring.at))
@@ -23,7 +23,7 @@ bool secrets_ensure_ca_wrapping_key(struct call *call, enum err *e)
 enum err secrets_encrypt_ca_key(struct node *n, struct span bound, struct span plain,
                                 struct buf *out)
 {
-    struct ring ring = mesh_ring();
+    struct key_ring ring = mesh_ring();
     uint8_t key[CIPHER_KEY];
     int64_t number = 0;
     enum err e = ring_get_key(n, &ring, &number, key);
@@ -36,7 +36,7 @@ enum err secrets_encrypt_ca_key(struct node *n, struct span bound, struct span p
 static bool try_keys(struct node *n, const struct secret_keys *keys, struct span bound,
                      struct span box, struct buf *out)
 {
-    struct ring ring = mesh_ring();
+    struct key_ring ring = mesh_ring();
     uint8_t root[CIPHER_KEY], key[CIPHER_KEY];
     bool opened = false, has_root = false;
     for (size_t i = keys->n; !opened && i-- > 0;) {
@@ -56,7 +56,7 @@ static bool try_keys(struct node *n, const struct secret_keys *keys, struct span
  * this tries each key of the key ring and of the key archive (core/secret/keyring.h). */
 enum err secrets_decrypt_ca_key(struct node *n, struct span bound, struct span box, struct buf *out)
 {
-    struct ring ring = mesh_ring();
+    struct key_ring ring = mesh_ring();
     struct secret_keys keys;
     enum err e = ring_decrypt(n, &ring, 1, bound, box, out);
     if (e == ERR_OK ||
@@ -69,7 +69,7 @@ enum err secrets_decrypt_ca_key(struct node *n, struct span bound, struct span b
     return e;
 }
 
-enum seal_source seal_get_source_and_copy_file_key(struct node *n, uint8_t key[CIPHER_KEY])
+enum seal_source seal_export_key_for_join(struct node *n, uint8_t key[CIPHER_KEY])
 {
     const struct seal *s = seal_of(n);
     struct secret_seal config;

@@ -45,7 +45,7 @@ static bool is_stale(const struct rewrap_pass *p, const struct secret_keys *keys
  * because the old root keys are dropped once no ring uses them. Transit keys need work only after a
  * root key rotation. */
 static void each_ring(struct rewrap_pass *p,
-                      void (*each)(struct rewrap_pass *p, const struct ring *r,
+                      void (*each)(struct rewrap_pass *p, const struct key_ring *r,
                                    const struct secret_keys *keys))
 {
     static const struct {
@@ -66,7 +66,7 @@ static void each_ring(struct rewrap_pass *p,
         for (size_t i = 0; i < found.n; i++) {
             struct secret_keys keys;
             struct span at = kv_key(found.items[i]);
-            struct ring r = { at, kinds[k].purpose, span_from(at, root.len) };
+            struct key_ring r = { at, kinds[k].purpose, span_from(at, root.len) };
             if (secret_keys_read(kv_value(found.items[i]), &n->turn, &keys) == ERR_OK)
                 each(p, &r, &keys);
             else
@@ -75,7 +75,8 @@ static void each_ring(struct rewrap_pass *p,
     }
 }
 
-static void count_ring(struct rewrap_pass *p, const struct ring *r, const struct secret_keys *keys)
+static void count_ring(struct rewrap_pass *p, const struct key_ring *r,
+                       const struct secret_keys *keys)
 {
     bool stale = is_stale(p, keys), older = r->purpose == SECRET_OF_NAMESPACE && keys->n > 1;
     p->stale += stale;
@@ -110,7 +111,8 @@ void rewrap_get_progress(struct node *n, struct secret_answer *out)
 
 /* ---- rewrapping key rings with the newest root key ---- */
 
-static void rewrap_ring(struct rewrap_pass *p, const struct ring *r, const struct secret_keys *keys)
+static void rewrap_ring(struct rewrap_pass *p, const struct key_ring *r,
+                        const struct secret_keys *keys)
 {
     struct node *n = p->n;
     struct txn t = { .arena = &n->turn };
@@ -136,7 +138,7 @@ static void rewrap_ring(struct rewrap_pass *p, const struct ring *r, const struc
 /* ---- rewrapping secrets with the newest key of their namespace ---- */
 
 /* Rewraps the data key of each version of s. Returns ERR_NOT_FOUND if none needs it. */
-static enum err rewrap_versions(struct node *n, const struct ring *ring, struct span path,
+static enum err rewrap_versions(struct node *n, const struct key_ring *ring, struct span path,
                                 struct secret *s)
 {
     uint8_t newest[CIPHER_KEY], inner[CIPHER_KEY];
@@ -177,7 +179,7 @@ static struct span rewrap_author(struct node *n, const struct kv_version *v, str
 }
 
 /* Rewraps one secret. Returns true if the secret still used an older key. */
-static bool rewrap_secret(struct rewrap_pass *p, const struct ring *ring,
+static bool rewrap_secret(struct rewrap_pass *p, const struct key_ring *ring,
                           const struct kv_version *v)
 {
     static const size_t root = sizeof(SECRET_ROOT) - 1;
@@ -228,7 +230,7 @@ static void drop_older_keys(struct node *n, struct span at, const struct secret_
 }
 
 /* Rewraps one namespace at a time. The position within the namespace is kept between ticks. */
-static void rewrap_namespace(struct rewrap_pass *p, const struct ring *r,
+static void rewrap_namespace(struct rewrap_pass *p, const struct key_ring *r,
                              const struct secret_keys *keys)
 {
     struct node *n = p->n;

@@ -117,18 +117,18 @@ enum err seal_get_root_key(struct node *n, const uint8_t *by, uint8_t root[CIPHE
     return keys.n ? ERR_CORRUPT : ERR_NOT_FOUND;
 }
 
-struct ring ring_of_namespace(struct node *n, struct span name)
+struct key_ring ring_of_namespace(struct node *n, struct span name)
 {
-    return (struct ring){ secret_seal_key(name, &n->turn), SECRET_OF_NAMESPACE, name };
+    return (struct key_ring){ secret_seal_key(name, &n->turn), SECRET_OF_NAMESPACE, name };
 }
 
-static struct span ring_aad(struct node *n, const struct ring *r, int64_t number)
+static struct span ring_aad(struct node *n, const struct key_ring *r, int64_t number)
 {
     return seal_build_aad(n, r->purpose, r->name, SPAN_NONE, number);
 }
 
 /* Decrypts k, a key of the ring. ERR_SEALED takes precedence over ERR_NOT_FOUND for a NULL k. */
-static enum err open_key(struct node *n, const struct ring *r, const struct secret_key *k,
+static enum err open_key(struct node *n, const struct key_ring *r, const struct secret_key *k,
                          uint8_t key[CIPHER_KEY])
 {
     uint8_t root[CIPHER_KEY];
@@ -139,7 +139,7 @@ static enum err open_key(struct node *n, const struct ring *r, const struct secr
     return e;
 }
 
-enum err ring_get_key(struct node *n, const struct ring *r, int64_t *number,
+enum err ring_get_key(struct node *n, const struct key_ring *r, int64_t *number,
                       uint8_t key[CIPHER_KEY])
 {
     struct secret_keys keys;
@@ -155,7 +155,7 @@ enum err ring_get_key(struct node *n, const struct ring *r, int64_t *number,
     return e;
 }
 
-enum err ring_decrypt(struct node *n, const struct ring *r, int64_t number, struct span aad,
+enum err ring_decrypt(struct node *n, const struct key_ring *r, int64_t number, struct span aad,
                       struct span box, struct buf *out)
 {
     uint8_t key[CIPHER_KEY];
@@ -175,7 +175,7 @@ enum err ring_decrypt(struct node *n, const struct ring *r, int64_t number, stru
     return e == ERR_OK || e == ERR_NOT_FOUND ? ERR_CORRUPT : e;
 }
 
-enum err ring_unwrap_key(struct node *n, const struct ring *r, int64_t number, struct span aad,
+enum err ring_unwrap_key(struct node *n, const struct key_ring *r, int64_t number, struct span aad,
                          struct span box, uint8_t key[CIPHER_KEY])
 {
     struct buf b;
@@ -209,7 +209,7 @@ static struct secret_keys keys_copy(struct node *n, const struct secret_keys *be
     return out;
 }
 
-static void keys_add(struct node *n, struct secret_keys *keys, const struct ring *r,
+static void keys_add(struct node *n, struct secret_keys *keys, const struct key_ring *r,
                      const uint8_t *key, const uint8_t *by)
 {
     struct secret_key *k = &keys->items[keys->n++];
@@ -219,9 +219,9 @@ static void keys_add(struct node *n, struct secret_keys *keys, const struct ring
     k->box = seal_encrypt(n, by, ring_aad(n, r, k->number), span_of(key, CIPHER_KEY));
 }
 
-static const struct ring roots = { { (const uint8_t *)SECRET_SEAL, sizeof(SECRET_SEAL) - 1 },
-                                   SECRET_OF_ROOT,
-                                   { NULL, 0 } };
+static const struct key_ring roots = { { (const uint8_t *)SECRET_SEAL, sizeof(SECRET_SEAL) - 1 },
+                                       SECRET_OF_ROOT,
+                                       { NULL, 0 } };
 
 /* Re-encrypts all root keys with the seal key `by`. */
 static enum err rewrap_roots(struct node *n, struct secret_keys *keys, const uint8_t by[CIPHER_KEY])
@@ -354,7 +354,7 @@ enum err seal_rotate_root_key(struct call *call)
 
 /* No API rotates the ring of the CAs, so it gets a new key after each root key rotation. Older
  * releases read only its first key. */
-static void rotate_ca_ring(struct node *n, const struct ring *r, struct secret_keys *keys,
+static void rotate_ca_ring(struct node *n, const struct key_ring *r, struct secret_keys *keys,
                            const uint8_t root[CIPHER_KEY])
 {
     uint8_t key[CIPHER_KEY];
@@ -370,7 +370,7 @@ static void rotate_ca_ring(struct node *n, const struct ring *r, struct secret_k
     cipher_wipe(key, sizeof(key));
 }
 
-enum err ring_rewrap(struct node *n, const struct ring *r, const struct secret_keys *before,
+enum err ring_rewrap(struct node *n, const struct key_ring *r, const struct secret_keys *before,
                      struct buf *out)
 {
     uint8_t newest[CIPHER_KEY], root[CIPHER_KEY], key[CIPHER_KEY];
@@ -397,7 +397,7 @@ enum err ring_rewrap(struct node *n, const struct ring *r, const struct secret_k
     return e;
 }
 
-enum err ring_add_key(struct call *call, const struct ring *r, bool by_node)
+enum err ring_add_key(struct call *call, const struct key_ring *r, bool by_node)
 {
     struct node *n = call->node;
     struct secret_keys keys, out;

@@ -4,11 +4,11 @@
 #include <openssl/hmac.h>
 #include "node/secrets/secret_int.h"
 
-uint64_t secrets_seal_key_fingerprint(struct node *n, uint64_t federation)
+uint64_t secrets_seal_key_fingerprint(struct node *n, uint64_t federation_id)
 {
     const struct seal *s = seal_of(n);
     struct secret_keys roots;
-    uint8_t id[sizeof(federation)], mac[EVP_MAX_MD_SIZE];
+    uint8_t id[sizeof(federation_id)], mac[EVP_MAX_MD_SIZE];
     unsigned len = 0;
     uint64_t proof = 0;
     /* Use the seal key that encrypts the newest root key, or else the newest seal key. */
@@ -19,7 +19,7 @@ uint64_t secrets_seal_key_fingerprint(struct node *n, uint64_t federation)
         if (memcmp(roots.items[roots.n - 1].by, s->ids[i], CIPHER_ID) == 0)
             key = i;
     for (size_t i = 0; i < sizeof(id); i++)
-        id[i] = (uint8_t)(federation >> 8 * i);
+        id[i] = (uint8_t)(federation_id >> 8 * i);
     CHECK(HMAC(EVP_sha256(), s->keys[key], CIPHER_KEY, id, sizeof(id), mac, &len));
     CHECK(span_u64(&(struct span){ mac, len }, &proof));
     return proof;

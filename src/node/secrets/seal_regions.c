@@ -133,7 +133,8 @@ static bool all_regions_have(const struct node *n, struct span key)
  * a region that takes over as the home might be unable to decrypt a root key. */
 bool seal_is_replicated_to_all_regions(struct node *n, enum secret_verb verb)
 {
-    struct span prefix = keyring_entry_key_prefix(KEYRING_KEPT, SPAN(SECRET_SEAL_CONFIG), &n->turn);
+    struct span prefix =
+        keyring_archive_key_prefix(KEYRING_KEPT, SPAN(SECRET_SEAL_CONFIG), &n->turn);
     struct kv_range range = { .key = prefix, .range_end = kv_prefix_end(prefix, &n->turn) };
     struct kv_range_result changes;
     if (!secrets_cluster_is_federated(n))

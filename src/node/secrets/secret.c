@@ -107,7 +107,7 @@ enum err secrets_decrypt_version(struct node *n, const struct secret_ask *a,
                                  const struct secret_version *v, struct span *data)
 {
     uint8_t inner[CIPHER_KEY];
-    struct ring ring = ring_of_namespace(n, a->name_space);
+    struct key_ring ring = ring_of_namespace(n, a->name_space);
     struct buf b;
     enum err e = ring_unwrap_key(
         n, &ring, v->key, seal_build_aad(n, SECRET_OF_DATA_KEY, a->name_space, a->path, v->number),
@@ -204,7 +204,7 @@ enum err secrets_encrypt_version(struct node *n, const struct secret_ask *a, str
                                  struct secret_version *v)
 {
     uint8_t outer[CIPHER_KEY], inner[CIPHER_KEY];
-    struct ring ring = ring_of_namespace(n, a->name_space);
+    struct key_ring ring = ring_of_namespace(n, a->name_space);
     enum err e = ring_get_key(n, &ring, &v->key, outer);
     if (e != ERR_OK)
         return e;
@@ -308,7 +308,7 @@ static void put_secret(struct call *call, struct secret_work *w)
 {
     struct node *n = call->node;
     const struct secret_ask *a = call->rest->secret;
-    struct ring ring = ring_of_namespace(n, a->name_space);
+    struct key_ring ring = ring_of_namespace(n, a->name_space);
     struct span data = a->data;
     enum err e = secret_check(&w->secret, &w->settings, a);
     w->added = (struct secret_version){ 0 };
@@ -504,7 +504,7 @@ static void copy_seal(struct call *call, struct secret_work *w)
 
 static void rotate(struct call *call, struct secret_work *w)
 {
-    struct ring ring = ring_of_namespace(call->node, call->rest->secret->name_space);
+    struct key_ring ring = ring_of_namespace(call->node, call->rest->secret->name_space);
     enum err e;
     /* With regions, this request is also what switches the seal to a new key file. */
     if (key_archive_is_enabled(call->node) && seal_has_new_key_file(call->node) &&

@@ -60,15 +60,15 @@ static inline struct seal *seal_of(const struct node *n)
 
 /* Decrypts version *number of a ring's key. If *number is 0, uses the newest version and sets
  * *number. Fails with ERR_NOT_FOUND or an error of seal_get_root_key. */
-enum err ring_get_key(struct node *n, const struct ring *r, int64_t *number,
+enum err ring_get_key(struct node *n, const struct key_ring *r, int64_t *number,
                       uint8_t key[CIPHER_KEY]) MUST_CHECK;
 
 /* Appends to out the plaintext of `box`, which version `number` of the ring's key has encrypted.
  * Also tries the kept keys of that number. Fails with ERR_SEALED or ERR_CORRUPT. */
-enum err ring_decrypt(struct node *n, const struct ring *r, int64_t number, struct span aad,
+enum err ring_decrypt(struct node *n, const struct key_ring *r, int64_t number, struct span aad,
                       struct span box, struct buf *out) MUST_CHECK;
 /* Like ring_decrypt, for a box that holds a key. */
-enum err ring_unwrap_key(struct node *n, const struct ring *r, int64_t number, struct span aad,
+enum err ring_unwrap_key(struct node *n, const struct key_ring *r, int64_t number, struct span aad,
                          struct span box, uint8_t key[CIPHER_KEY]) MUST_CHECK;
 bool key_has_id(const uint8_t key[CIPHER_KEY], const uint8_t *id);
 
@@ -85,7 +85,7 @@ enum err seal_put_root_keys(struct node *n, struct txn *t, const uint8_t by[CIPH
 /* Adds a root key. The older root keys stay until nothing uses them (node/secrets/rewrap.c). */
 enum err seal_rotate_root_key(struct call *call) MUST_CHECK;
 /* Appends the encoded ring to out, with all its keys re-encrypted with the newest root key. */
-enum err ring_rewrap(struct node *n, const struct ring *r, const struct secret_keys *before,
+enum err ring_rewrap(struct node *n, const struct key_ring *r, const struct secret_keys *before,
                      struct buf *out) MUST_CHECK;
 
 /* ---- keyring.c ---- */

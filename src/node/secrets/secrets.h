@@ -27,7 +27,7 @@ extern const struct subsystem secrets_subsystem;
 
 /* Returns a value that proves to other regions that this region has the same seal key, without
  * revealing the key. Returns 0 if the node has no seal key. */
-uint64_t secrets_seal_key_fingerprint(struct node *n, uint64_t federation);
+uint64_t secrets_seal_key_fingerprint(struct node *n, uint64_t federation_id);
 
 /* Decrypts the newest version of a secret to resolve a reference in a config. Checks the caller's
  * read permission and writes an audit record. *data is in the per-iteration arena, and the caller
@@ -51,7 +51,7 @@ enum seal_source {
 };
 /* Returns the source of the seal key. If that is SEAL_SOURCE_FILE, also copies the seal key to
  * `key`, so that it can be sent to a joining member. This member must be unsealed. */
-enum seal_source seal_get_source_and_copy_file_key(struct node *n, uint8_t key[CIPHER_KEY]);
+enum seal_source seal_export_key_for_join(struct node *n, uint8_t key[CIPHER_KEY]);
 /* Returns the seal's settings for a new region, or ERR_SEAL_KIND if the seal is a key file. */
 enum err seal_export_settings(struct node *n, struct span *out, const char **detail) MUST_CHECK;
 
@@ -70,15 +70,15 @@ enum err secrets_decrypt_ca_key(struct node *n, struct span aad, struct span cip
 
 /* A key ring, which holds all versions of one encryption key. Each version is encrypted with a root
  * key. `at` is the ring's location in the store. */
-struct ring {
+struct key_ring {
     struct span at;
     enum secret_purpose purpose;
     struct span name;
 };
-struct ring ring_of_namespace(struct node *n, struct span name);
+struct key_ring ring_of_namespace(struct node *n, struct span name);
 /* Starts a write that adds a key to the ring. With by_node, the write does not need the caller's
  * permissions. */
-enum err ring_add_key(struct call *call, const struct ring *r, bool by_node) MUST_CHECK;
+enum err ring_add_key(struct call *call, const struct key_ring *r, bool by_node) MUST_CHECK;
 /* Reads the key ring stored under `at`; out->n is 0 if there is none yet. Fails with ERR_CORRUPT or
  * ERR_FORMAT. */
 enum err seal_read_ring(struct node *n, struct span at, struct secret_keys *out) MUST_CHECK;
@@ -119,15 +119,15 @@ struct archived_keyrings {
     struct secret_keys *items; /* in the per-iteration arena */
     size_t n;
 };
-struct archived_keyrings key_archive_read(struct node *n, struct span at);
-/* Adds to `t` a write that copies these encryption keys of the key ring `at` to the key archive,
- * where another region's write cannot overwrite them (core/secret/keyring.h). Does nothing if the
- * cluster is not a region. */
-void key_archive_add_keys(struct node *n, struct txn *t, struct span at,
+struct archived_keyrings key_archive_read(struct node *n, struct span ring_key);
+/* Adds to `t` a write that copies these encryption keys of the key ring `ring_key` to the key
+ * archive, where another region's write cannot overwrite them (core/secret/keyring.h). Does nothing
+ * if the cluster is not a region. */
+void key_archive_add_keys(struct node *n, struct txn *t, struct span ring_key,
                           const struct secret_keys *keys);
 /* Adds to t a deletion marker for the versions of this transit key, so that saved copies which
  * arrive later from another region are ignored. */
-void key_archive_record_deletion(struct node *n, struct txn *t, struct span at);
+void key_archive_record_deletion(struct node *n, struct txn *t, struct span ring_key);
 /* Adds to t the deletion of any encryption keys that key_archive_add_keys has saved in the
  * range. */
 void key_archive_delete_range(struct node *n, struct txn *t, struct span from, struct span end);
@@ -150,10 +150,10 @@ struct secrets_verify_counts {
 typedef bool secrets_verifier(struct node *n, struct span name, struct span value, size_t *opened);
 void secrets_verify_records_under_prefix(struct node *n, struct span prefix,
                                          secrets_verifier *verify,
-                                         struct secrets_verify_counts *tally);
-void secrets_verify_key_rings(struct node *n, struct secrets_verify_counts *tally);
-void secrets_verify_versions(struct node *n, struct secrets_verify_counts *tally);
-void secrets_verify_transit_keys(struct node *n, struct secrets_verify_counts *tally);
+                                         struct secrets_verify_counts *counts);
+void secrets_verify_key_rings(struct node *n, struct secrets_verify_counts *counts);
+void secrets_verify_versions(struct node *n, struct secrets_verify_counts *counts);
+void secrets_verify_transit_keys(struct node *n, struct secrets_verify_counts *counts);
 
 /* ---- requests of another protocol than REST ---- */
 

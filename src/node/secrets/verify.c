@@ -74,7 +74,7 @@ enum err secrets_unseal_backup(struct node *n, struct span shares, char *why)
 
 void secrets_verify_records_under_prefix(struct node *n, struct span prefix,
                                          secrets_verifier *verify,
-                                         struct secrets_verify_counts *tally)
+                                         struct secrets_verify_counts *counts)
 {
     struct kv_page page = { 0 };
     struct buf from;
@@ -86,8 +86,8 @@ void secrets_verify_records_under_prefix(struct node *n, struct span prefix,
         CHECK(e == ERR_OK);
         for (size_t i = 0; i < page.n; i++) {
             struct span key = kv_key(page.items[i]);
-            if (!verify(n, span_from(key, prefix.len), kv_value(page.items[i]), &tally->opened))
-                tally->on_failure(tally, key);
+            if (!verify(n, span_from(key, prefix.len), kv_value(page.items[i]), &counts->opened))
+                counts->on_failure(counts, key);
             arena_reset(&n->turn);
         }
         buf_reset(&from);
@@ -178,20 +178,20 @@ static bool verify_secret(struct node *n, struct span name, struct span value, s
     return verify_new_versions(n, name, value, NULL, opened);
 }
 
-void secrets_verify_key_rings(struct node *n, struct secrets_verify_counts *tally)
+void secrets_verify_key_rings(struct node *n, struct secrets_verify_counts *counts)
 {
-    secrets_verify_records_under_prefix(n, SPAN(SECRET_SEAL "/"), verify_namespace, tally);
-    secrets_verify_records_under_prefix(n, SPAN(SECRET_MESH), verify_lockbox, tally);
+    secrets_verify_records_under_prefix(n, SPAN(SECRET_SEAL "/"), verify_namespace, counts);
+    secrets_verify_records_under_prefix(n, SPAN(SECRET_MESH), verify_lockbox, counts);
 }
 
-void secrets_verify_versions(struct node *n, struct secrets_verify_counts *tally)
+void secrets_verify_versions(struct node *n, struct secrets_verify_counts *counts)
 {
-    secrets_verify_records_under_prefix(n, SPAN(SECRET_ROOT), verify_secret, tally);
+    secrets_verify_records_under_prefix(n, SPAN(SECRET_ROOT), verify_secret, counts);
 }
 
-void secrets_verify_transit_keys(struct node *n, struct secrets_verify_counts *tally)
+void secrets_verify_transit_keys(struct node *n, struct secrets_verify_counts *counts)
 {
-    secrets_verify_records_under_prefix(n, SPAN(SECRET_TRANSIT), verify_transit, tally);
+    secrets_verify_records_under_prefix(n, SPAN(SECRET_TRANSIT), verify_transit, counts);
 }
 
 /* ---- a record that is about to be written ---- */

@@ -42,7 +42,7 @@ static bool server_on_iteration(struct node *n)
         slabs_stop_prefaulting(&n->state.server->slabs);
     ready_announce_once(n);
     replica_flush_peer_frames_and_wake_loop(n);
-    return conn_last_flush_sent_output(n) && streams_have_lagging_watchers(n);
+    return conn_any_sent_this_iteration(n) && streams_have_lagging_watchers(n);
 }
 
 static void server_measure(struct node *n, struct gauges *g)
@@ -131,7 +131,7 @@ static const struct hooks hooks = {
     .rest = server_rest_handlers,
     .apis = server_http_apis,
     .vault_token_has_deny = vault_token_has_deny_rule,
-    .vault_record_user_roles = vault_record_user_roles,
+    .vault_record_user_roles = vault_token_add_current_user_roles,
     .secret_lend = secrets_read_for_reference,
     .secret_for_stream = secrets_read_for_stream,
     .provided_for_stream = secret_provider_read_nonblocking,
@@ -146,7 +146,7 @@ static const struct hooks hooks = {
     .xds = mesh_handle_xds_request,
     .mesh_authenticate_certificate = mesh_authenticate_certificate,
     .certificate_end_ms = listen_certificate_expiry_ms,
-    .mesh_append_service_settings = mesh_append_service_settings,
+    .mesh_append_service_settings = mesh_append_service_settings_json,
     .registered = mesh_is_service_registered,
     .plan_service_changes = services_add_registry_changes_to_txn,
     .stream_admit = subscription_check_stream_rate,

@@ -652,7 +652,7 @@ void resolved_views_force_subscriber_update(struct subscription *u)
     mark_due(views_of(u->stream->call->node), u->resolved);
 }
 
-void resolved_views_on_flags_sent(struct push_stream *s)
+void resolved_views_flush_after_flag_update(struct push_stream *s)
 {
     for (struct subscription *u = s->first; u; u = u->sibling) {
         if (!u->resolved)

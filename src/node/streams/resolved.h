@@ -35,7 +35,7 @@ bool resolved_views_send_due_updates(struct node *n);
 
 /* Call after sending flags on a stream. Each of its subscriptions with `resolve` then gets its
  * changed configs, or a progress message if there are none. */
-void resolved_views_on_flags_sent(struct push_stream *s);
+void resolved_views_flush_after_flag_update(struct push_stream *s);
 
 /* True if the subscription uses the `resolve` option and its client may not have the current
  * configs. */

@@ -106,7 +106,7 @@ static const struct secret_changes *search(struct secret_rotation *r,
     if (!c || !span_equal(c->key, key)) {
         c = ARENA_NEW(&r->arena, struct cached_changes);
         c->key = arena_copy(&r->arena, key);
-        c->changes = push_find_secret_changes(&u, &r->arena);
+        c->changes = push_find_rotated_secrets(&u, &r->arena);
         map_set(&r->cache, hash_bytes(key, 0), c);
     }
     buf_close(&b);
@@ -168,7 +168,7 @@ static void send_notification(struct node *n, const struct notification *x, int 
         push_begin_message(PUSH_SECRETS, u->id, &b);
     else
         buf_text(&b, sse ? "event: secrets\ndata: {" : "{\"type\":\"secrets\",");
-    push_encode_secret_changes(x->changes, x->revision, stagger, &b);
+    push_encode_rotated_secrets(x->changes, x->revision, stagger, &b);
     buf_text(&b, sse ? "\n\n" : "");
     if (u)
         push_send_message(u->stream, PUSH_SECRETS, 0, buf_all(&b), SPAN_NONE);
@@ -296,19 +296,25 @@ static void close_after_resume(struct secret_rotation *r)
     rotation_close(r);
 }
 
-void secret_rotation_on_subscribe(struct subscription *u, int64_t seen, int64_t runs)
+void secret_rotation_on_subscribe(struct subscription *u, int64_t read_revision,
+                                  int64_t running_revision)
 {
     struct secret_rotation r;
     if (!may_use_secrets(u) ||
-        !open_for_resume(&r, u->stream->call->node, runs && (runs < seen || !seen) ? runs : seen))
+        !open_for_resume(&r, u->stream->call->node,
+                         running_revision && (running_revision < read_revision || !read_revision)
+                             ? running_revision
+                             : read_revision))
         return;
-    const struct secret_changes *unseen = seen ? search_subscription(&r, u, seen) : NULL;
-    int64_t due = runs && u->known ? search_subscription(&r, u, runs)->revision : 0;
-    /* `due` is the revision that the client must acknowledge. If it exceeds `seen` although no
-     * secret has a newer version, only a secret's metadata has changed. The client is not notified
-     * of that, so expect only `seen`. */
-    if (unseen && !unseen->revision && due > seen)
-        due = seen;
+    const struct secret_changes *unseen =
+        read_revision ? search_subscription(&r, u, read_revision) : NULL;
+    int64_t due =
+        running_revision && u->known ? search_subscription(&r, u, running_revision)->revision : 0;
+    /* `due` is the revision that the client must acknowledge. If it exceeds `read_revision`
+     * although no secret has a newer version, only a secret's metadata has changed. The client is
+     * not notified of that, so expect only `read_revision`. */
+    if (unseen && !unseen->revision && due > read_revision)
+        due = read_revision;
     if (due)
         delivery_secret_due(u->known, due);
     if (unseen && unseen->revision && u->wants_secrets)

@@ -13,9 +13,10 @@ struct secret_rotation;
 /* Notifies the subscribers that use a changed secret. `changes` lists the applied changes, or is
  * NULL if the whole state was replaced. */
 void secret_rotation_on_changes(struct node *n, const struct kv_change *changes, size_t count);
-/* Handles the secrets that changed before a subscription began. `seen` is the revision that the
- * client has read, and `runs` the revision that it is using; 0 means none. */
-void secret_rotation_on_subscribe(struct subscription *u, int64_t seen, int64_t runs);
+/* Handles the secrets that changed before a subscription began. `read_revision` is the revision
+ * that the client has read, and `running_revision` the revision that it is using; 0 means none. */
+void secret_rotation_on_subscribe(struct subscription *u, int64_t read_revision,
+                                  int64_t running_revision);
 
 /* A watch of /v1/watch with secrets=true. */
 struct secret_watch {

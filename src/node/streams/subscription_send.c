@@ -24,7 +24,7 @@ static void send_changes(struct subscription *u, int64_t revision, struct span t
     u->seen = revision;
     u->stream->call->node->metrics.push_changes++;
     if (u->view->scope->kind == DELIVERY_FLAGS)
-        resolved_views_on_flags_sent(u->stream);
+        resolved_views_flush_after_flag_update(u->stream);
 }
 
 /* Sends a change that is specific to this subscriber and may not apply to others in its view. */

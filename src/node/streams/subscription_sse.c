@@ -93,7 +93,7 @@ static struct said handle_message(struct push_stream *s, const struct push_messa
     /* Until the leader has stored a shutdown, only this member knows of it. */
     said.pending =
         said.err == ERR_OK && m->ask == PUSH_LEAVE &&
-        rollout_is_process_tracked(rollout_active_set(config_get_rollout_index(n)), s->process);
+        rollout_tracks_client_process(rollout_active_set(config_get_rollout_index(n)), s->process);
     return said;
 }
 

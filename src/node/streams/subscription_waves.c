@@ -49,7 +49,7 @@ bool rollouts_may_affect_scope_since(const struct node *n, const struct delivery
 {
     const struct rollout_index *x = config_get_rollout_index(n);
     return scope->kind != DELIVERY_DRAFTS &&
-           (rollout_get_active_set_change_revision(x) > revision ||
+           (rollout_active_set_mod_revision(x) > revision ||
             rest_subscription_in_rollout(scope, rollout_active_set(x)));
 }
 

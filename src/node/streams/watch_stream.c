@@ -491,7 +491,7 @@ static void add_watcher(struct watch_stream *s, const struct request *request, e
     /* The client may have missed a rollout wave, which is not in the history, so tell it to fetch
      * again. */
     if (is_ofrep(s) && !s->first && r->start_revision > 0 &&
-        r->start_revision <= rollout_get_active_set_change_revision(config_get_rollout_index(n)))
+        r->start_revision <= rollout_active_set_mod_revision(config_get_rollout_index(n)))
         call_send_text(s->call, rest_watch_encode_compacted_event(kv_revision(n->machine.kv),
                                                                   REST_REFETCH, &n->turn));
     if (!s->etcd && r->start_revision > kv_revision(n->machine.kv) + 1) {

@@ -140,7 +140,7 @@ void vault_set_caller(struct vault_work *w, const struct bearer_token *t)
     w->call->caller.said = SPAN_NONE;
     set_token_owner(w, t);
     login_set_identity(w->call, token_user_name(w, t), false);
-    call_copy_login_identity_to_request(&w->pipeline);
+    call_set_request_user_from_login(&w->pipeline);
 }
 
 /* Rejects the request. A denied read of a secret or transit key is recorded in the audit log. */
@@ -257,7 +257,7 @@ static void add_policy(struct path_matcher *p, json_t *policy)
 static struct vault_match *deciding_rule(struct vault_work *w, const struct path_matcher *p)
 {
     struct vault_match *m = ARENA_NEW(w->arena, struct vault_match);
-    bool slashed = p->folder && (policy_best_match_has_no_wildcard(&p->slashed) || !p->plain.rules);
+    bool slashed = p->folder && (policy_match_is_exact(&p->slashed) || !p->plain.rules);
     *m = (struct vault_match){ .rule = slashed ? p->slashed : p->plain };
     m->rule.context = NULL;
     return m;
@@ -475,7 +475,7 @@ bool vault_authorize(struct vault_work *w, json_t *given)
             return vault_count_token_use(w) && deny(w, ERR_PERMISSION_DENIED);
         /* Copy the caller's identity to the pipeline request again. vault_is_allowed may have
          * changed it, because a Vault policy can allow a request that the user's roles do not. */
-        call_copy_login_identity_to_request(&w->pipeline);
+        call_set_request_user_from_login(&w->pipeline);
     }
     w->resource.key = w->key ? span_text(w->key) : SPAN_NONE;
     if (w->key && w->request.method == VAULT_LIST && w->names.name[0])

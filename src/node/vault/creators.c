@@ -114,7 +114,7 @@ bool vault_token_has_deny_rule(struct node *n, const struct bearer_token *t)
     return found;
 }
 
-bool vault_record_user_roles(struct node *n, struct bearer_token *t, struct arena *arena)
+bool vault_token_add_current_user_roles(struct node *n, struct bearer_token *t, struct arena *arena)
 {
     const struct bearer_token user = { .user = t->user };
     if (n->machine.level < MACHINE_LEVEL_TOKEN_ROLES || !t->user.len || t->wrapping)

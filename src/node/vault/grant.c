@@ -86,7 +86,7 @@ static bool issue_token(struct vault_work *w, struct vault_token_ref *h, int64_t
         t->ttl_ms = t->expires_ms - t->created_ms;
     }
     t->renewable = t->renewable && t->expires_ms && !t->batch;
-    vault_record_user_roles(w->node, t, w->arena);
+    vault_token_add_current_user_roles(w->node, t, w->arena);
     if (!vault_token_store(w, h))
         return false;
     vault_respond_auth(w, h);
@@ -189,7 +189,7 @@ bool vault_login(struct vault_work *w, const struct vault_login *l)
     if (l->user) {
         t->user = span_text(l->user);
         t->role = l->role ? span_text(l->role_key) : SPAN_NONE;
-        t->origin = l->by_password ? credential_origin_from_password(w->node, t->user, w->arena)
+        t->origin = l->by_password ? credential_record_from_password(w->node, t->user, w->arena)
                                    : (struct bearer_origin){ .kind = BEARER_ORIGIN_NONE };
         t->display = span_text(l->display ? l->display : w->mount.type);
         t->path = span_text(VAULT_TEXT(w, "%s/login", w->mount.path));
@@ -350,7 +350,7 @@ static void set_origin(struct vault_work *w, json_t *role, struct bearer_token *
     const struct bearer_token *creator = &w->caller.token;
     bool independent =
         wants_orphan(w, role) && w->sudo && (t->chosen || span_equal(t->user, AUTH_ROOT));
-    t->origin = client_token_get_login_credential(w->node, creator);
+    t->origin = client_token_get_root_credential(w->node, creator);
     if (independent || !auth_enabled(w->node->machine.auth))
         t->origin = (struct bearer_origin){ .kind = BEARER_ORIGIN_NONE };
 }
@@ -398,7 +398,7 @@ bool vault_on_token_create(struct vault_work *w)
                               jsonr_get_integer(role, "token_num_uses")),
     };
     inherit(w, role, &h.token);
-    if (client_token_count_ancestors(w->node, &h.token) > CLIENT_TOKEN_GENERATIONS_MAX)
+    if (client_token_count_parent_tokens(w->node, &h.token) > CLIENT_TOKEN_GENERATIONS_MAX)
         return VAULT_BAD(w, "too many tokens that made one another");
     if (h.text.len)
         vault_warn(w,

@@ -151,7 +151,7 @@ static const char *import_one(struct vault_work *w, const struct vault_mount *m,
 
 static bool ensure_namespace_key(struct vault_work *w, const struct vault_mount *m)
 {
-    struct ring ring = ring_of_namespace(w->node, span_text(m->store));
+    struct key_ring ring = ring_of_namespace(w->node, span_text(m->store));
     if (!vault_ensure_root_key(w))
         return false;
     txn_require_unchanged(w->txn, w->node->machine.kv, ring.at);

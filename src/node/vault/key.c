@@ -33,11 +33,11 @@ static void read_settings(struct vault_work *w, struct vault_key *k)
     update_version_range(k);
 }
 
-bool vault_key_load(struct vault_work *w, const char *at, struct vault_key *k)
+bool vault_key_load(struct vault_work *w, const char *store_key, struct vault_key *k)
 {
-    *k = (struct vault_key){ basename(at), at,
-                             .ring = { span_text(at), SECRET_OF_TRANSIT,
-                                       span_text(at + strlen(SECRET_TRANSIT)) } };
+    *k = (struct vault_key){ basename(store_key), store_key,
+                             .ring = { span_text(store_key), SECRET_OF_TRANSIT,
+                                       span_text(store_key + strlen(SECRET_TRANSIT)) } };
     if (!vault_check_name(w, k->name) ||
         !vault_check_err(w, seal_read_ring(w->node, k->ring.at, &k->versions)))
         return false;
@@ -108,7 +108,7 @@ static const char *missing_setting(struct vault_work *w, const struct vault_key 
 }
 
 void vault_key_add_archived_versions(struct vault_work *w, struct vault_key *k,
-                                     enum vault_disclosure what)
+                                     enum vault_disclosure disclosure)
 {
     const char *withheld = NULL;
     struct vault_archived_versions kept = vault_key_load_archived_versions(w, k);
@@ -125,7 +125,7 @@ void vault_key_add_archived_versions(struct vault_work *w, struct vault_key *k,
             const struct secret_key *v = &other->versions.items[i];
             if (v->number < first || version_of(k, v->number))
                 continue;
-            const char *missing = missing_setting(w, k, other, what);
+            const char *missing = missing_setting(w, k, other, disclosure);
             if (missing)
                 withheld = missing;
             else

@@ -24,7 +24,7 @@ enum vault_disclosure { VAULT_DISCLOSE_PUBLIC, VAULT_DISCLOSE_EXPORT, VAULT_DISC
 /* A loaded transit key. It is valid only during the current run of the request's handler. */
 struct vault_key {
     const char *name, *at;
-    struct ring ring;
+    struct key_ring ring;
     struct secret_keys versions; /* empty if the key does not exist */
     size_t room;                 /* capacity of versions.items; 0 until a version is added */
     json_t *settings;
@@ -44,7 +44,7 @@ struct vault_key_material {
     bool bound;
 };
 
-bool vault_key_load(struct vault_work *w, const char *at, struct vault_key *out);
+bool vault_key_load(struct vault_work *w, const char *store_key, struct vault_key *out);
 /* Returns the archived transit keys with the same name as `k`. After a forced failover, two regions
  * can write a key of one name concurrently; the write that loses the conflict is archived. Each
  * archived key has its own settings and versions. */
@@ -52,10 +52,10 @@ struct vault_archived_versions vault_key_load_archived_versions(struct vault_wor
                                                                 const struct vault_key *k);
 /* Adds the archived versions (vault_key_load_archived_versions) to `k` in memory; `k` must not be
  * saved afterwards. A version is added only if it has the key type of `k` and a number that `k`
- * does not use. `what` says how much of the key the response will reveal. Versions whose settings
- * forbid revealing that much are left out, with a warning. */
+ * does not use. `disclosure` says how much of the key the response will reveal. Versions whose
+ * settings forbid revealing that much are left out, with a warning. */
 void vault_key_add_archived_versions(struct vault_work *w, struct vault_key *k,
-                                     enum vault_disclosure what);
+                                     enum vault_disclosure disclosure);
 /* Returns the lowest key version that may encrypt and sign. The result can exceed the key's latest
  * version here, if another home region rotated the key and then retired the older versions. */
 int64_t vault_key_min_encryption_version(const struct vault_key *k);

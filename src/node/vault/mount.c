@@ -280,7 +280,7 @@ static void add_lost_paths(struct vault_work *w, const struct vault_mount *m, js
 {
     json_t *paths = vault_autorelease(w, json_array());
     for (const struct mount *x = NULL;
-         (x = mount_find_next_with_storage_name(recorded_mounts(w), m->store, x));)
+         (x = mount_next_by_storage_name(recorded_mounts(w), m->store, x));)
         if (x->state != MOUNT_LIVE && strcmp(x->type, m->type) == 0)
             vault_list_insert_sorted(paths, span_text(VAULT_TEXT(w, "%s/", x->path)));
     if (json_array_size(paths))
@@ -410,7 +410,7 @@ static void remove_records(struct vault_work *w, const struct vault_mount *m, co
 {
     size_t duplicates = 0;
     for (const struct mount *x = NULL;
-         (x = mount_find_next_with_storage_name(recorded_mounts(w), m->store, x));)
+         (x = mount_next_by_storage_name(recorded_mounts(w), m->store, x));)
         if (strcmp(x->type, m->type) == 0 && strcmp(x->path, kept) != 0 &&
             (x->state != MOUNT_DUPLICATE || duplicates++ < DUPLICATES_MAX))
             vault_remove(w, record_key(w, x->path));
@@ -496,8 +496,7 @@ static bool path_is_free(struct vault_work *w, const char *path, enum vault_engi
 static bool store_is_taken(struct vault_work *w, const char *path, const char *store)
 {
     bool displaced = false, live = false;
-    for (const struct mount *x = NULL;
-         (x = mount_find_next_with_storage_name(all_mounts(w), store, x));) {
+    for (const struct mount *x = NULL; (x = mount_next_by_storage_name(all_mounts(w), store, x));) {
         displaced = displaced || x->state == MOUNT_DISPLACED;
         live = live || x->state == MOUNT_LIVE;
     }
@@ -593,8 +592,8 @@ static const struct mount *sharing_roles(struct vault_work *w, const struct vaul
                                          bool placed)
 {
     const struct mount *x = NULL;
-    while ((x = mount_find_next_with_storage_name(all_mounts(w), m->store, x)))
-        if (mount_shares_role_keys_with_other_auth_type(x, m->type, m->store) &&
+    while ((x = mount_next_by_storage_name(all_mounts(w), m->store, x)))
+        if (mount_auth_storage_collides(x, m->type, m->store) &&
             (!placed || x->recorded || x->state == MOUNT_LIVE))
             break;
     return x;

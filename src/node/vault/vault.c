@@ -326,7 +326,7 @@ static void run(struct call_request *request)
         w->unproven = ERR_AUTH_TOKEN;
         principal_unref(c->who);
         *c = (struct caller){ .ops = c->ops, .confirmed = true };
-        call_copy_login_identity_to_request(request);
+        call_set_request_user_from_login(request);
     }
     vault_run_handler(w, dispatch_request);
 }
@@ -387,7 +387,7 @@ static void on_authenticated(struct call *call)
     /* The caller's credential is recorded now, because the password may change while the request
      * waits for its read index. */
     if (w->request.wrap_ttl_s || span_starts(span_text(w->request.path), SPAN(BEARER_MADE)))
-        w->origin = credential_origin_from_caller(call, w->caller.text);
+        w->origin = credential_record_from_caller(call, w->caller.text);
     c->err = ERR_OK; /* unauthenticated routes ignore a bad token */
     if (!c->who)
         c->said = SPAN_NONE;

@@ -24,7 +24,8 @@ void vault_handle_native_request(struct call *call, const struct http_request *r
  * be parsed. Meant for tokens that take their permissions from the user's roles. */
 bool vault_token_has_deny_rule(struct node *n, const struct bearer_token *t);
 /* Adds the user's present roles to t->user_roles. Returns true if the token has changed. */
-bool vault_record_user_roles(struct node *n, struct bearer_token *t, struct arena *arena);
+bool vault_token_add_current_user_roles(struct node *n, struct bearer_token *t,
+                                        struct arena *arena);
 
 /* Answers a `confman auth can-i` query about a Vault path. Unless is_user is set, the query's user
  * must be "accessor:ID", "approle:NAME" or "policy:NAME,...". Sets *detail for every error other

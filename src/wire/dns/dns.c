@@ -232,15 +232,15 @@ bool dns_get_client_subnet(const struct dns_question *q, uint8_t address[16], un
 }
 
 void dns_begin_response(struct dns_answer *a, const struct dns_question *q, uint8_t *room,
-                        size_t most)
+                        size_t size)
 {
     size_t name = q->name.len;
-    CHECK(most >= DNS_UDP_BYTES &&
+    CHECK(size >= DNS_UDP_BYTES &&
           DNS_HEADER_BYTES + name + 4 + opt_record_bytes(q) <= DNS_UDP_BYTES);
     *a = (struct dns_answer){ .question = q,
                               .data = room,
                               .len = DNS_HEADER_BYTES,
-                              .most = most - opt_record_bytes(q),
+                              .most = size - opt_record_bytes(q),
                               .authoritative = q->code == DNS_OK };
     if (!name)
         return;

@@ -122,9 +122,9 @@ static inline struct dns_ref dns_ref_to_name(size_t at, struct span name)
     return (struct dns_ref){ near ? SPAN_NONE : span_of(name.data, name.len - 1), near ? at : 0 };
 }
 
-/* Starts a response in the buffer. `most` is the size limit in bytes, at least DNS_UDP_BYTES. */
+/* Starts a response in the buffer. `size` is the size limit in bytes, at least DNS_UDP_BYTES. */
 void dns_begin_response(struct dns_answer *a, const struct dns_question *q, uint8_t *buffer,
-                        size_t most);
+                        size_t size);
 /* Selects the section that the next records go to. Sections must be written in order. */
 void dns_begin_section(struct dns_answer *a, enum dns_section section);
 

@@ -64,15 +64,15 @@ static bool filter_number(void *context, const struct yaml_number *n)
     return false;
 }
 
-bool docfile_should_stringify_number(struct docfile_reader *r, const uint8_t *at,
-                                     struct span written, struct span json)
+bool docfile_should_stringify_number(struct docfile_reader *r, const uint8_t *position,
+                                     struct span source_text, struct span json)
 {
-    struct yaml_number n = { .written = written, .json = json };
+    struct yaml_number n = { .written = source_text, .json = json };
     /* Compute the line and column only if there will be a warning, because that scans the whole
      * text. */
     if (!r->options.numbers_as_text && r->out->n_warnings < DOCFILE_WARNINGS_MAX &&
-        loses_spelling(written, json))
-        text_offset_to_line_column(r->text, (size_t)(at - r->text.data), &n.line, &n.column);
+        loses_spelling(source_text, json))
+        text_offset_to_line_column(r->text, (size_t)(position - r->text.data), &n.line, &n.column);
     return filter_number(r, &n);
 }
 
@@ -91,15 +91,15 @@ struct docfile_node *docfile_find_child(const struct docfile_node *object, struc
 }
 
 struct docfile_node *docfile_add_child(struct docfile_reader *r, struct docfile_node *parent,
-                                       struct span name, const uint8_t *at)
+                                       struct span name, const uint8_t *position)
 {
     if (parent->kind == NODE_OBJECT && docfile_find_child(parent, name))
-        docfile_fail(r, at, "a name comes twice: %.*s",
+        docfile_fail(r, position, "a name comes twice: %.*s",
                      SPAN_ARG(utf8_truncate(name, DOCFILE_QUOTED_BYTES_MAX)));
     else if (parent->depth == DOCFILE_DEPTH_MAX)
-        docfile_fail(r, at, "this is nested more than 64 deep");
+        docfile_fail(r, position, "this is nested more than 64 deep");
     else if (++r->n_nodes > DOCFILE_VALUES_MAX)
-        docfile_fail(r, at, "the file has more than 1,000,000 values");
+        docfile_fail(r, position, "the file has more than 1,000,000 values");
     if (r->out->why)
         return NULL;
     struct docfile_node *node = ARENA_NEW(&r->scratch, struct docfile_node);
@@ -449,8 +449,8 @@ static enum err decode(struct docfile_reader *r, struct span file, struct buf *r
     if (r->was_latin1 && !declared)
         r->out->warnings[r->out->n_warnings++] = "the file is not UTF-8, and is read as ISO 8859-1";
     if (text_normalize_file(file, room, &r->text, &why, &line) != ERR_OK) {
-        r->out->why = arena_format(r->arena, "line %zu, column %zu: %s", line,
-                                   text_column_after_last_char(r->text), why);
+        r->out->why =
+            arena_format(r->arena, "line %zu, column %zu: %s", line, text_end_column(r->text), why);
         return ERR_BODY_NOT_JSON;
     }
     if (!r->text.len)

@@ -33,15 +33,15 @@ __attribute__((format(printf, 3, 4))) bool docfile_fail(struct docfile_reader *r
                                                         const char *format, ...);
 /* Returns true if the number must be stored as a string. Otherwise returns false, and adds a
  * warning if the number's JSON form `json` loses the spelling that it has in the file
- * (`written`). */
-bool docfile_should_stringify_number(struct docfile_reader *r, const uint8_t *at,
-                                     struct span written, struct span json);
+ * (`source_text`). */
+bool docfile_should_stringify_number(struct docfile_reader *r, const uint8_t *position,
+                                     struct span source_text, struct span json);
 
 struct docfile_node *docfile_find_child(const struct docfile_node *object, struct span name);
 /* Adds an empty object to `parent`, with a copy of `name`. Records an error and returns NULL if the
  * parent object already has a child with this name, or a limit is exceeded. */
 struct docfile_node *docfile_add_child(struct docfile_reader *r, struct docfile_node *parent,
-                                       struct span name, const uint8_t *at);
+                                       struct span name, const uint8_t *position);
 void docfile_set_value(struct docfile_reader *r, struct docfile_node *node, enum docfile_kind kind,
                        struct span text);
 

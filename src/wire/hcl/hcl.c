@@ -311,10 +311,10 @@ static void note_place(struct reader *r, const json_t *object, const char *name)
                                     json_integer((json_int_t)r->at));
 }
 
-size_t hcl_find_source_offset(const json_t *places, const json_t *object, const char *name)
+size_t hcl_find_source_offset(const json_t *offsets, const json_t *object, const char *name)
 {
     char key[PLACE_KEY_BYTES];
-    return (size_t)json_integer_value(json_object_get(places, place_key(object, name, key)));
+    return (size_t)json_integer_value(json_object_get(offsets, place_key(object, name, key)));
 }
 
 static void read_item(struct reader *r, json_t *body, const char *name, int depth)
@@ -351,11 +351,11 @@ json_t *hcl_parse_to_json(struct span text, char *why)
     return hcl_parse_with_source_offsets(text, NULL, NULL, why);
 }
 
-json_t *hcl_parse_with_source_offsets(struct span text, json_t *places, struct arena *arena,
+json_t *hcl_parse_with_source_offsets(struct span text, json_t *offsets, struct arena *arena,
                                       char *why)
 {
     struct reader r = { .text = span_from(text, span_starts(text, SPAN("\xef\xbb\xbf")) ? 3 : 0),
-                        .places = places,
+                        .places = offsets,
                         .arena = arena };
     json_t *root;
     size_t line = 1;

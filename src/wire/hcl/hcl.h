@@ -14,14 +14,14 @@ enum { HCL_DEPTH_MAX = 32, HCL_WHY_MAX = JSONR_WHY_MAX };
  * line and reason to why (HCL_WHY_MAX bytes). */
 json_t *hcl_parse_to_json(struct span text, char *why);
 
-/* Like hcl_parse_to_json, but also records the positions of names and objects in `places`.
+/* Like hcl_parse_to_json, but also records the positions of names and objects in `offsets`.
  *
  * Passing an arena enables more of HCL's syntax: escapes such as \x41, quotes inside "${}", and
  * removal of the indentation in <<- heredocs. Policies are parsed without an arena, because members
  * of every release must interpret them identically. */
-json_t *hcl_parse_with_source_offsets(struct span text, json_t *places, struct arena *arena,
+json_t *hcl_parse_with_source_offsets(struct span text, json_t *offsets, struct arena *arena,
                                       char *why);
 /* Returns an offset into the source text, somewhere on the line that defines the object's field
  * `name`. If `name` is "", uses the line of the object's opening brace. The offset does not count a
  * byte order mark, and is 0 if it is unknown. */
-size_t hcl_find_source_offset(const json_t *places, const json_t *object, const char *name);
+size_t hcl_find_source_offset(const json_t *offsets, const json_t *object, const char *name);

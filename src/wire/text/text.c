@@ -103,7 +103,7 @@ void text_offset_to_line_column(struct span text, size_t offset, size_t *line, s
     }
 }
 
-size_t text_column_after_last_char(struct span text)
+size_t text_end_column(struct span text)
 {
     size_t column = 1;
     for (size_t i = text.len; i && text.data[i - 1] != '\n' && text.data[i - 1] != '\r'; i--)

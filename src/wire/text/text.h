@@ -17,4 +17,4 @@ enum err text_normalize_file(struct span in, struct buf *scratch, struct span *o
 /* Finds the line and the column, in characters, of a byte of UTF-8 text. Both count from 1. */
 void text_offset_to_line_column(struct span text, size_t offset, size_t *line, size_t *column);
 /* Returns the column just after the text. */
-size_t text_column_after_last_char(struct span text);
+size_t text_end_column(struct span text);

@@ -86,7 +86,7 @@ bool yaml_read_settings(struct span file, struct arena *arena, struct yaml_item 
     if (good) {
         good = yaml_read_dialect(text, &dialect, arena->alloc, error);
     } else {
-        error->column = text_column_after_last_char(text);
+        error->column = text_end_column(text);
         error->is_syntax = file.len <= YAML_SETTINGS_BYTES_MAX;
         snprintf(error->why, sizeof(error->why), "%s", why);
     }

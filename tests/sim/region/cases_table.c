@@ -683,18 +683,18 @@ static void authentication_of_peers_is_remembered(void)
     HOLDS(!site_request(A, root).err);
     root.type = REQUEST_USER_GRANT;
     HOLDS(!site_request(A, root).err &&
-          !region_auth_is_off_but_on_in_peers(world.sites[B].sync, 1));
+          !region_auth_is_disabled_only_locally(world.sites[B].sync, 1));
     HOLDS(!site_request(A, (struct request){ .type = REQUEST_AUTH_ENABLE }).err);
     run(3000);
     isolate(B);
     site_restart(B);
     run(3000);
-    HOLDS(region_auth_is_off_but_on_in_peers(world.sites[B].sync, 1));
-    HOLDS(!region_auth_is_off_but_on_in_peers(world.sites[A].sync, 1));
+    HOLDS(region_auth_is_disabled_only_locally(world.sites[B].sync, 1));
+    HOLDS(!region_auth_is_disabled_only_locally(world.sites[A].sync, 1));
     struct request off = { .type = REQUEST_AUTH_DISABLE, .auth_revision = REQUEST_BY_NODE };
     HOLDS(!site_request(A, off).err);
     settle();
-    HOLDS(!region_auth_is_off_but_on_in_peers(world.sites[B].sync, 1));
+    HOLDS(!region_auth_is_disabled_only_locally(world.sites[B].sync, 1));
 }
 
 static void random_list_change(int i, int regions)

@@ -268,7 +268,7 @@ static bool pair_at_rest(int i, int j, uint32_t group)
     struct region_home_move due;
     return !region_is_catching_up(site_state(i), group) &&
            !region_count_tombstones(site_state(i)) &&
-           !regions_find_due_home_move(site_table(i), &due) &&
+           !regions_next_home_move_step(site_table(i), &due) &&
            (world.settings.repair_ms || !status.repairing) &&
            regions_current_table(site_table(i))->epoch ==
                regions_current_table(site_table(j))->epoch &&
@@ -344,17 +344,17 @@ static void trace_site(int i)
     trace("%c: origin %04x, out %d, renewing %d, proposal %d awaits %x, %zu tombstones", 'a' + i,
           (unsigned)regions_local_writer_id(t) & 0xffff, regions_local_region_removal_reason(t),
           regions_writer_id_change_reason(t), regions_proposed_table(t) != NULL,
-          regions_get_mask_of_missing_table_acks(t), region_count_tombstones(site_state(i)));
+          regions_pending_table_ack_mask(t), region_count_tombstones(site_state(i)));
     for (uint32_t group = 1; group <= GROUPS; group++) {
         const struct region_vector *v = region_applied_version_vector(site_state(i), group);
         for (size_t j = 0; j < v->n; j++)
-            trace("     %u/%04x:%d chain %04x, comparing %d, joining %d", group,
-                  (unsigned)v->items[j].origin & 0xffff, (int)v->items[j].number,
-                  (unsigned)region_get_hash_of_applied_records(site_state(i), group,
-                                                               v->items[j].origin) &
-                      0xffff,
-                  region_is_catching_up(site_state(i), group),
-                  regions_local_region_is_joining_group(t, group));
+            trace(
+                "     %u/%04x:%d chain %04x, comparing %d, joining %d", group,
+                (unsigned)v->items[j].origin & 0xffff, (int)v->items[j].number,
+                (unsigned)region_get_applied_chain_hash(site_state(i), group, v->items[j].origin) &
+                    0xffff,
+                region_is_catching_up(site_state(i), group),
+                regions_local_region_is_joining_group(t, group));
     }
 }
 

@@ -32,7 +32,7 @@ static bool vote(int i, int asker, struct message m)
     buf_open(&heads, &world.heap);
     m.poll.heads = m.bytes;
     bool votes =
-        region_try_answer_quorum_poll(world.sites[i].sync, site_name(asker), &m.poll, &heads);
+        region_try_vote_on_quorum_request(world.sites[i].sync, site_name(asker), &m.poll, &heads);
     if (votes)
         send_message(i, asker,
                      (struct message){ .kind = VOTE, .bytes = buf_all(&heads), .poll = m.poll });

@@ -195,7 +195,7 @@ static uint64_t last_applied(const void *state, uint32_t group, uint64_t origin)
     return region_vector_get(region_applied_version_vector(state, group), origin);
 }
 
-/* Asks region_admit_remote_record_to_raft_log as a leader does, both with and without other records
+/* Asks region_may_propose_remote_record as a leader does, both with and without other records
  * in flight. */
 static enum region_admission admit(int to, const struct region_applied_record *w,
                                    const struct region_record *r)
@@ -204,13 +204,12 @@ static enum region_admission admit(int to, const struct region_applied_record *w
     struct region_received_record a = {
         w->group, w->origin, w->chain, r, site_wall_ms(to), NULL, s
     };
-    enum region_admission idle = region_admit_remote_record_to_raft_log(s, &a);
-    bool due =
-        region_predict_record_outcome(s, w->group, w->origin, w->chain, r) == REGION_APPLIED &&
-        !region_clock_skew_wait_ms(s, r->hlc, a.wall_ms);
+    enum region_admission idle = region_may_propose_remote_record(s, &a);
+    bool due = region_dry_run_record(s, w->group, w->origin, w->chain, r) == REGION_APPLIED &&
+               !region_clock_skew_wait_ms(s, r->hlc, a.wall_ms);
     a.proposed = last_applied;
     MUST(due == (idle == REGION_PROPOSE) &&
-             (!due || region_admit_remote_record_to_raft_log(s, &a) == REGION_PROPOSE),
+             (!due || region_may_propose_remote_record(s, &a) == REGION_PROPOSE),
          "P16");
     return idle;
 }
@@ -227,7 +226,7 @@ static void stream(int from, int to, uint32_t group, struct region_record_id has
     for (uint64_t number = next; number <= has.number && number < end; number++) {
         const struct stored *s = site_stored(from, group, has.origin, number, true);
         struct region_record r;
-        if (number == next && (!s || s->record.chain != region_get_hash_of_applied_records(
+        if (number == next && (!s || s->record.chain != region_get_applied_chain_hash(
                                                             site_state(to), group, has.origin))) {
             region_sync_on_records_unavailable(world.sites[to].sync, site_name(from), group);
             if (via) {

@@ -51,7 +51,7 @@ enum err __wrap_fetch_do(struct fetch *f)
 static struct host *leader(void)
 {
     for (struct host *h = hosts; h < hosts + MEMBERS; h++)
-        if (h->up && replica_is_established_leader(h->node))
+        if (h->up && replica_is_caught_up_leader(h->node))
             return h;
     return NULL;
 }

@@ -36,7 +36,7 @@ struct host *leader(void)
 {
     for (int i = 0; i < n_nodes; i++)
         if (hosts[i].up && replica_is_leader(hosts[i].node) &&
-            replica_is_established_leader(hosts[i].node))
+            replica_is_caught_up_leader(hosts[i].node))
             return &hosts[i];
     return NULL;
 }

@@ -45,7 +45,7 @@ enum { WORDS = sizeof(words) / sizeof(words[0]) };
 /* Where the keys are that a verb speaks of: root, then place and a slash, then the prefix. Who may
  * write may read too: a write answers with what it wrote. */
 static const struct place {
-    enum keys_name keys;
+    enum keys_prefix_id keys;
     enum grant_of of;
     bool by_place, by_prefix; /* what of the grant stands behind the root */
     bool shared;              /* several grants give it: it is revoked with the last one */
@@ -263,8 +263,8 @@ struct admin_part {
     bool others; /* it has the same part for another environment or prefix */
 };
 
-static struct admin_part find_admin_part(const struct auth_permissions *held, enum keys_name keys,
-                                         struct span name)
+static struct admin_part find_admin_part(const struct auth_permissions *held,
+                                         enum keys_prefix_id keys, struct span name)
 {
     struct admin_part part = { false, false };
     struct span root = keys_prefix(keys);
@@ -415,7 +415,7 @@ void access_plan_revocation(struct access_request *a, const struct auth *auth, s
 /* ---- and back, for people ---- */
 
 static const struct {
-    enum keys_name keys;
+    enum keys_prefix_id keys;
     const char *place;
     const char *read, *write;
 } shown[] = {

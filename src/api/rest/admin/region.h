@@ -102,18 +102,20 @@ struct session_token {
     struct region_vector seen;
 };
 
-struct session {
+struct session_tokens {
     struct session_token *items; /* at most one token per replication group */
     size_t n;
 };
 
 /* Parses comma-separated tokens into the session. Returns ERR_SESSION_TOKEN on failure. */
-enum err session_parse_tokens(struct span text, struct arena *arena, struct session *s) MUST_CHECK;
+enum err session_parse_tokens(struct span text, struct arena *arena,
+                              struct session_tokens *s) MUST_CHECK;
 /* Adds a copy of the token, merging it with the session's token for the same replication group.
  * Returns false if the session would exceed the maximum number of groups or of version vector
  * entries. */
-bool session_add_token(struct session *s, const struct session_token *t, struct arena *arena);
-struct span session_encode_tokens(const struct session *s, struct arena *arena);
+bool session_add_token(struct session_tokens *s, const struct session_token *t,
+                       struct arena *arena);
+struct span session_encode_tokens(const struct session_tokens *s, struct arena *arena);
 
 /* ---- home regions ---- */
 
@@ -125,7 +127,7 @@ bool rest_is_raw_kv_request(const struct rest_call *c);
 /* True if the member must catch up with the leader before it checks this write's version
  * precondition. That is so for a key that several regions can write. The version of such a key
  * includes a hash of its value, which the member computes from its own state. */
-bool rest_version_precondition_needs_catch_up(const struct rest_call *c);
+bool rest_conditional_write_needs_read_index(const struct rest_call *c);
 /* True if the request writes nothing but flags whose new definitions are switched off. */
 bool rest_request_only_disables_flags(const struct rest_call *c, struct arena *arena);
 /* True if a degraded region rejects this request to shed load. Config lists are not rejected,

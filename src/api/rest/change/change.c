@@ -156,7 +156,7 @@ void rest_prepare_change(struct rest_call *call, const struct kv *kv, struct are
                          struct http_answer *out, bool *writes)
 {
     struct change_set *c = call->change;
-    struct outcome o;
+    struct change_outcome o;
     *writes = false;
     c->world = call->world;
     c->consent = &call->consent;

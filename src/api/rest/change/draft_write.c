@@ -192,7 +192,7 @@ void draft_told(const struct rest_call *call, const struct kv *kv, struct arena 
                 struct http_answer *out)
 {
     struct draft d;
-    struct outcome o;
+    struct change_outcome o;
     if (call->change->draft->verb == DRAFT_LIST)
         list(call, kv, arena, out);
     else if (draft_find_requested(call->change, kv, arena, &d, &o))

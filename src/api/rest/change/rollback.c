@@ -2,13 +2,13 @@
 #include "api/rest/change/change.h"
 #include "base/format.h"
 
-static struct span scope(struct arena *arena, enum keys_name root, struct span environment,
+static struct span scope(struct arena *arena, enum keys_prefix_id root, struct span environment,
                          struct span rest)
 {
     return ARENA_JOIN(arena, keys_prefix(root), environment, SPAN("/"), rest);
 }
 
-static enum err read_keys(struct change_set *c, const struct jdoc *keys, enum keys_name root,
+static enum err read_keys(struct change_set *c, const struct jdoc *keys, enum keys_prefix_id root,
                           struct arena *arena, const char **detail)
 {
     *detail = "/keys: must be an array of at most 120 keys";
@@ -30,7 +30,7 @@ static enum err read_keys(struct change_set *c, const struct jdoc *keys, enum ke
 static enum err read_scope(struct change_set *c, const struct jdoc *body, struct arena *arena,
                            const char **detail)
 {
-    static const enum keys_name roots[] = { KEYS_CONFIG, KEYS_FLAG, KEYS_FLAGSET, KEYS_ENV };
+    static const enum keys_prefix_id roots[] = { KEYS_CONFIG, KEYS_FLAG, KEYS_FLAGSET, KEYS_ENV };
     const struct jdoc *keys = jdoc_get(body, "keys");
     struct span kind = SPAN("config"), key = SPAN_NONE, prefix = SPAN_NONE;
     bool everything = false;
@@ -46,7 +46,7 @@ static enum err read_scope(struct change_set *c, const struct jdoc *body, struct
     *detail = "/kind: must be config or flag";
     if (!span_is(kind, "config") && !span_is(kind, "flag"))
         return ERR_BAD_REQUEST;
-    enum keys_name root = span_is(kind, "flag") ? KEYS_FLAG : KEYS_CONFIG;
+    enum keys_prefix_id root = span_is(kind, "flag") ? KEYS_FLAG : KEYS_CONFIG;
     bool has_prefix = jdoc_get(body, "prefix") != NULL;
     *detail = "give one of key, keys, prefix (an empty one is the whole environment) and "
               "everything: true";

@@ -196,7 +196,7 @@ static size_t event_size(const struct timeline_change *c, size_t left)
     return n;
 }
 
-void rest_respond_timeline(const struct timeline_query *ask, struct timeline *t,
+void rest_respond_timeline(const struct timeline_query *query, struct timeline *t,
                            struct arena *arena, struct http_answer *out)
 {
     size_t n, at = 0, told = 0;
@@ -204,7 +204,7 @@ void rest_respond_timeline(const struct timeline_query *ask, struct timeline *t,
     const struct timeline_change *c = timeline_get_sorted_changes(t, &n, &cut);
     struct jsonw *w = http_begin_json_response(arena);
     jsonw_put_array(w, "items");
-    for (size_t size; at < n && told < (size_t)ask->limit; at += size, told++) {
+    for (size_t size; at < n && told < (size_t)query->limit; at += size, told++) {
         size = event_size(c + at, n - at);
         if (cut && told && at + size == n)
             /* The scan hit its limit, so the last event may lack some changes. Leave it for the

@@ -4,5 +4,5 @@
 #include "core/timeline/timeline.h"
 
 /* Responds to /v1/timeline with one page of events. Call after the history scan has finished. */
-void rest_respond_timeline(const struct timeline_query *ask, struct timeline *t,
+void rest_respond_timeline(const struct timeline_query *query, struct timeline *t,
                            struct arena *arena, struct http_answer *out);

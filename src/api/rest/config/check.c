@@ -72,7 +72,7 @@ void rest_refusal(const struct rest_call *call, enum err e, const char *detail, 
         http_build_error(e, detail, arena, out);
 }
 
-void rest_respond_unwritten_change(const struct outcome *o, const struct kv *kv,
+void rest_respond_unwritten_change(const struct change_outcome *o, const struct kv *kv,
                                    struct arena *arena, struct http_answer *out)
 {
     CHECK(o->kind != OUTCOME_WRITES);
@@ -89,7 +89,7 @@ void rest_respond_unwritten_change(const struct outcome *o, const struct kv *kv,
 }
 
 /* Reports the reach too, for a client that will remove the cause with an earlier request. */
-static void refuse_dry_run(const struct rest_call *call, const struct outcome *o,
+static void refuse_dry_run(const struct rest_call *call, const struct change_outcome *o,
                            const struct kv *kv, struct arena *arena, struct http_answer *out)
 {
     struct buf b;
@@ -105,7 +105,7 @@ bool rest_check(struct rest_call *call, const struct kv *kv, struct arena *arena
                 struct http_answer *refusal)
 {
     struct request *r = &call->request;
-    struct outcome o;
+    struct change_outcome o;
     CHECK(call->world);
     if (r->type != REQUEST_TXN && call->dry_run) {
         http_build_error(ERR_NOT_BUILT, "this has no dry run", arena, refusal);

@@ -86,7 +86,7 @@ enum err rest_plan_config(struct rest_call *c, const struct kv *kv, struct arena
     v = rollout_select_key_version_for_client(view, own, v);
     size_t levels = e != ERR_OK || v ? 1 : rest_load_environment_chain(c, kv, arena);
     if (levels > 1 &&
-        !environment_ancestry_readable_at_revision(kv, c->revision, arena, c->chain, levels))
+        !environment_ancestry_is_uncompacted(kv, c->revision, arena, c->chain, levels))
         return ERR_COMPACTED;
     for (size_t i = 1; i < levels && e == ERR_OK && !v; i++) {
         key = config_build_store_key(arena, c->chain[i], c->key);
@@ -119,12 +119,12 @@ static void resolved_answer(const struct rest_call *call, const struct kv *kv,
                             const struct rollout_view *view, const struct kv_version *v,
                             struct arena *arena, struct http_answer *out)
 {
-    struct resolving r = { .world = call->world,
-                           .kv = kv,
-                           .arena = arena,
-                           .revision = call->revision,
-                           .view = view,
-                           .secrets = true };
+    struct resolve_context r = { .world = call->world,
+                                 .kv = kv,
+                                 .arena = arena,
+                                 .revision = call->revision,
+                                 .view = view,
+                                 .secrets = true };
     struct buf b, tag;
     struct jsonw w;
     struct config_item item;

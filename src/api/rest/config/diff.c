@@ -131,7 +131,7 @@ enum err rest_plan_diff(struct rest_call *c, const struct kv *kv, struct arena *
                         ? environment_load_ancestry(kv, s->environment, s->revision, arena, chain)
                         : 1;
         if (d->inherited &&
-            !environment_ancestry_readable_at_revision(kv, s->revision, arena, chain, s->walk.n))
+            !environment_ancestry_is_uncompacted(kv, s->revision, arena, chain, s->walk.n))
             return ERR_COMPACTED;
         for (size_t i = 0; i < s->walk.n; i++) {
             s->walk.prefixes[i] =
@@ -158,7 +158,7 @@ struct writing {
 static void version_write(struct writing *g, const char *name, const struct kv_version *v)
 {
     struct jsonw *w = &g->w;
-    struct span by = kv_author(g->kv, v), why = change_log_get_for_key_version(g->kv, v);
+    struct span by = kv_author(g->kv, v), why = change_log_get_message(g->kv, v);
     jsonw_put_object(w, name);
     config_write_value_and_type(w, kv_value(v), v->type);
     jsonw_put_number(w, "version", kv_cumulative_version(v));

@@ -83,7 +83,7 @@ void change_write_diff(struct jsonw *w, const struct change_side *from,
 /* ---- names ---- */
 
 static const struct {
-    enum keys_name keys;
+    enum keys_prefix_id keys;
     const char *kind;
     bool environment; /* true if keys of this kind have the form ENVIRONMENT/NAME */
 } kinds[] = { { KEYS_CONFIG, "config", true },

@@ -123,7 +123,7 @@ static bool next_environment(const struct kv *kv, struct span root, struct span 
     return true;
 }
 
-static bool has_keys(const struct kv *kv, enum keys_name kind, struct span name,
+static bool has_keys(const struct kv *kv, enum keys_prefix_id kind, struct span name,
                      struct arena *arena)
 {
     struct span found, from = ARENA_JOIN(arena, keys_prefix(kind), name, SPAN("/"));
@@ -135,7 +135,7 @@ enum { LOOKED_AT_MAX = 5000 };
 /* Writes the environments that have no record but configs, or that have only flags. Returns false
  * if there are more than are looked at. */
 static bool others_write(struct jsonw *w, const struct rest_call *call, const struct kv *kv,
-                         enum keys_name kind, struct arena *arena)
+                         enum keys_prefix_id kind, struct arena *arena)
 {
     struct span name, from = keys_prefix(kind);
     for (int i = 0; next_environment(kv, keys_prefix(kind), &from, arena, &name); i++) {

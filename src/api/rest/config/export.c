@@ -97,7 +97,8 @@ static bool needs_wrapper(const struct kv_version *v, struct arena *arena)
     /* Most values need no parsing, because they have no dollar sign in either spelling. */
     return v->type == KV_JSON &&
            (memchr(text.data, '$', text.len) || memmem(text.data, text.len, "\\u0024", 6)) &&
-           jdoc_read(text, arena, &tree, &fault) == ERR_OK && export_value_needs_json_wrapper(tree);
+           jdoc_read(text, arena, &tree, &fault) == ERR_OK &&
+           export_json_value_needs_escaping(tree);
 }
 
 static void json_value(struct jsonw *w, const struct kv_version *v, struct arena *arena)
@@ -274,7 +275,7 @@ static void yaml_json(struct span json, struct arena *arena, struct buf *out)
         buf_span(out, json);
         return;
     }
-    bool wrapped = export_value_needs_json_wrapper(tree);
+    bool wrapped = export_json_value_needs_escaping(tree);
     if (wrapped)
         buf_text(out, "\n  \"$json\":");
     export_respell_exponents(tree, arena);
@@ -359,7 +360,9 @@ static enum err env_value(struct rest_export *x, const struct kv *kv, const stru
                           struct arena *arena, struct span *value)
 {
     const struct rest_call *c = x->call;
-    struct resolving r = { .world = c->world, .kv = kv, .arena = arena, .revision = c->revision };
+    struct resolve_context r = {
+        .world = c->world, .kv = kv, .arena = arena, .revision = c->revision
+    };
     enum err e = resolve(&r, kv_key(v), c->environment, kv_value(v), v->type, value);
     x->work += resolve_reset_limits(&r);
     if (e != ERR_OK)

@@ -23,8 +23,7 @@ enum err rest_read_history(const struct http_request *http, struct arena *arena,
 
 static void deletion_write(struct jsonw *w, const struct kv *kv, const struct kv_version *v)
 {
-    struct span by = kv_author(kv, v), why = change_log_get_for_key_version(kv, v), environment,
-                key;
+    struct span by = kv_author(kv, v), why = change_log_get_message(kv, v), environment, key;
     config_split_key(kv_key(v), &environment, &key);
     jsonw_object(w);
     jsonw_put_text(w, "key", key);

@@ -24,12 +24,12 @@ void config_item_load_value(const struct rollout_view *view, const struct kv_ver
                                  .updated_ms = kv_updated_ms(v) };
 }
 
-void config_item_load_history(const struct kv *kv, struct config_item *item)
+void config_item_load_author_and_change_log(const struct kv *kv, struct config_item *item)
 {
     item->updated_by = kv_author(kv, item->version);
     if (item->mark.staged)
         return;
-    item->why = change_log_get_for_key_version(kv, item->version);
+    item->why = change_log_get_message(kv, item->version);
     item->has_birth = kv_get_creation_info(kv, item->version, &item->created_ms, &item->created_by);
 }
 
@@ -37,10 +37,10 @@ void config_item_load(const struct kv *kv, const struct rollout_view *view,
                       const struct kv_version *v, struct span environment, struct config_item *out)
 {
     config_item_load_value(view, v, environment, out);
-    config_item_load_history(kv, out);
+    config_item_load_author_and_change_log(kv, out);
 }
 
-enum err config_item_resolve_references(struct resolving *r, struct config_item *item)
+enum err config_item_resolve_references(struct resolve_context *r, struct config_item *item)
 {
     struct span value;
     r->revealed = false;
@@ -195,8 +195,8 @@ static void detach(struct config_items *x, struct arena *arena)
     }
 }
 
-void rest_respond_page_or_too_large_error(const struct rest_call *call, struct buf *body,
-                                          struct arena *arena, struct http_answer *out)
+void rest_respond_list_page(const struct rest_call *call, struct buf *body, struct arena *arena,
+                            struct http_answer *out)
 {
     if (body->len <= call->answer_bytes_max) {
         http_answer_set_body(out, 200, "application/json", body, arena);
@@ -220,7 +220,7 @@ void config_items_respond(const struct rest_call *call, struct config_items *x, 
     x->bytes_max = call->answer_bytes_max;
     write_items(&x->deferred, arena, &b);
     if (x->is_page)
-        rest_respond_page_or_too_large_error(call, &b, arena, out);
+        rest_respond_list_page(call, &b, arena, out);
     else
         http_answer_set_body(out, status, "application/json", &b, arena);
 }

@@ -26,10 +26,11 @@ void config_item_load(const struct kv *kv, const struct rollout_view *view,
  * creation time and change log. */
 void config_item_load_value(const struct rollout_view *view, const struct kv_version *v,
                             struct span environment, struct config_item *out);
-void config_item_load_history(const struct kv *kv, struct config_item *item);
+void config_item_load_author_and_change_log(const struct kv *kv, struct config_item *item);
 /* Resolves the references in a loaded config's value. On error, the value is left unchanged, and
  * item->unresolved holds the reason. */
-enum err config_item_resolve_references(struct resolving *r, struct config_item *item) MUST_CHECK;
+enum err config_item_resolve_references(struct resolve_context *r,
+                                        struct config_item *item) MUST_CHECK;
 void config_item_encode(struct jsonw *w, const struct config_item *item);
 /* Calls config_item_load and then config_item_encode. */
 void config_item_load_and_encode(struct jsonw *w, const struct kv *kv,
@@ -55,8 +56,8 @@ void config_items_respond(const struct rest_call *call, struct config_items *x, 
                           struct arena *arena, struct http_answer *out);
 /* Responds with a list's body, or with an error if it exceeds call->answer_bytes_max. Closes
  * body. */
-void rest_respond_page_or_too_large_error(const struct rest_call *call, struct buf *body,
-                                          struct arena *arena, struct http_answer *out);
+void rest_respond_list_page(const struct rest_call *call, struct buf *body, struct arena *arena,
+                            struct http_answer *out);
 
 /* ---- list_tag.c: these need a call whose `world` has list_tags ---- */
 

@@ -47,7 +47,7 @@ static bool version_may_repeat(const struct rest_call *c, const struct kv *kv,
            kv_versions(kv, kv_key(v), kv_create_revision(v) - 1, &earlier, 1) > 0;
 }
 
-bool rest_version_precondition_needs_catch_up(const struct rest_call *c)
+bool rest_conditional_write_needs_read_index(const struct rest_call *c)
 {
     return c->route == ROUTE_KEY && (c->writes || c->deletes) && c->has_version && c->version > 0 &&
            has_many_writers(c, c->key);
@@ -63,7 +63,7 @@ enum err rest_plan_key(struct rest_call *c, const struct kv *kv, struct arena *a
 {
     struct kv_txn *t = &c->request.txn;
     (void)detail;
-    if (!rest_version_precondition_needs_catch_up(c))
+    if (!rest_conditional_write_needs_read_index(c))
         return ERR_OK;
     const struct kv_version *v = kv_get(kv, c->key, 0);
     struct kv_compare *compares = ARENA_ARRAY(arena, struct kv_compare, t->n_compares);
@@ -302,5 +302,5 @@ void rest_answer_keys(const struct rest_call *call, const struct kv *kv, const s
         jsonw_put_text(&w, "next_page_token", page_token(revision, kv_key(last), arena));
     rest_mark_list_if_acl_filtered(&w, call);
     jsonw_object_end(&w);
-    rest_respond_page_or_too_large_error(call, &b, arena, out);
+    rest_respond_list_page(call, &b, arena, out);
 }

@@ -57,7 +57,7 @@ enum err rest_plan_configs(struct rest_call *c, const struct kv *kv, struct aren
     (void)detail;
     c->levels = rest_load_environment_chain(c, kv, arena);
     if (c->levels > 1 &&
-        !environment_ancestry_readable_at_revision(kv, c->revision, arena, c->chain, c->levels))
+        !environment_ancestry_is_uncompacted(kv, c->revision, arena, c->chain, c->levels))
         return ERR_COMPACTED;
     const struct rollout_view *view = rest_get_rollout_view(c, kv, arena);
     bool merges = c->levels > 1 || view;
@@ -179,12 +179,12 @@ static bool items_gather(const struct rest_call *call, const struct kv *kv,
                          struct list_failure *failure)
 {
     size_t work = 0, bytes = 0;
-    struct resolving r = { .world = call->world,
-                           .kv = kv,
-                           .arena = arena,
-                           .revision = call->revision,
-                           .view = view,
-                           .secrets = true };
+    struct resolve_context r = { .world = call->world,
+                                 .kv = kv,
+                                 .arena = arena,
+                                 .revision = call->revision,
+                                 .view = view,
+                                 .secrets = true };
     bool revealed = false;
     for (page->n = 0; page->n < range->n && work < RESOLVED_PAGE_BYTES && bytes < PAGE_VALUES_BYTES;
          page->n++) {
@@ -239,7 +239,7 @@ static void respond_page(const struct rest_call *call, const struct kv *kv, stru
             return;
     }
     for (size_t i = 0; i < x->n; i++)
-        config_item_load_history(kv, &x->items[i]);
+        config_item_load_author_and_change_log(kv, &x->items[i]);
     config_items_respond(call, x, 200, arena, out);
     if (has_tags(call) && out->status == 200)
         http_answer_add_header(out, "etag", config_list_format_etag(tag, arena));

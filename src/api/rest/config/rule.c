@@ -3,7 +3,7 @@
 #include "base/check.h"
 
 struct rule_kind {
-    enum keys_name keys;
+    enum keys_prefix_id keys;
     const char *member; /* in answers */
     enum err missing;
     bool brief; /* lists have them whole */

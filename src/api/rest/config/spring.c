@@ -256,7 +256,7 @@ static enum err order_environments(struct rest_call *c, const struct kv *kv, str
         c->environment = a->profiles[p];
         size_t levels = rest_load_environment_chain(c, kv, arena);
         if (levels > 1 &&
-            !environment_ancestry_readable_at_revision(kv, c->revision, arena, c->chain, levels))
+            !environment_ancestry_is_uncompacted(kv, c->revision, arena, c->chain, levels))
             return ERR_COMPACTED;
         for (size_t i = 0; i < levels; i++)
             place_last(a, c->chain[i], a->profiles[p]);
@@ -318,7 +318,7 @@ struct part {
 struct source_reader {
     const struct rest_call *call;
     struct arena *arena;
-    struct resolving resolving;
+    struct resolve_context resolving;
     /* The configs read from the store: one range per application and environment. */
     struct kv_txn_result found;
     VEC(struct part) parts;  /* highest precedence first */
@@ -480,7 +480,7 @@ static void read_configs(struct source_reader *x, const struct part *part,
 {
     size_t source = part->source;
     const struct kv_range_result *found = &x->found.ops[source].range;
-    struct resolving *r = &x->resolving;
+    struct resolve_context *r = &x->resolving;
     x->part = part;
     if (found->more || found->n > KEYS_MAX) {
         x->err = ERR_ANSWER_TOO_LARGE;
@@ -619,9 +619,8 @@ static bool read_numbers(struct source_reader *x, size_t source, struct span jso
                         "1,000 documents: merge documents, or move them to files of their profiles";
         }
         if (!base)
-            json_object_setn_new_nocheck(x->contested, name,
-                                         spring_property_name_len_before_index(span_text(name)),
-                                         json_true());
+            json_object_setn_new_nocheck(
+                x->contested, name, spring_property_base_name_length(span_text(name)), json_true());
     }
     return json_is_object(x->numbers[source]);
 }

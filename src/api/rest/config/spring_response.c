@@ -10,7 +10,7 @@
  * property name. */
 enum { LOOKUP_COST = 32 };
 
-size_t spring_property_name_len_before_index(struct span name)
+size_t spring_property_base_name_length(struct span name)
 {
     const uint8_t *at = name.len ? memchr(name.data, '[', name.len) : NULL;
     return at ? (size_t)(at - name.data) : name.len;
@@ -26,17 +26,17 @@ struct span spring_config_key_to_property_name(struct buf *name, struct span key
     return buf_all(name);
 }
 
-bool spring_filter_accepts(struct spring_filter f, struct span name, size_t *work)
+bool spring_filter_accepts(struct spring_filter f, struct span name, size_t *cost)
 {
     if (!f.contested && !f.numbers)
         return true;
     const char *text = name.len ? (const char *)name.data : "";
     json_int_t number = json_integer_value(json_object_getn(f.numbers, text, name.len));
-    *work += name.len + LOOKUP_COST;
+    *cost += name.len + LOOKUP_COST;
     if (!f.contested)
         return number <= 0;
     return number == f.document &&
-           json_object_getn(f.contested, text, spring_property_name_len_before_index(name));
+           json_object_getn(f.contested, text, spring_property_base_name_length(name));
 }
 
 struct property_writer {

@@ -339,7 +339,7 @@ enum err push_parse_message(struct span text, struct arena *arena, struct push_m
 
 /* ---- where things stand in the key space ---- */
 
-static struct span join(struct arena *arena, enum keys_name keys, struct span environment,
+static struct span join(struct arena *arena, enum keys_prefix_id keys, struct span environment,
                         const char *slash, struct span text)
 {
     return ARENA_JOIN(arena, keys_prefix(keys), environment, span_text(slash), text);
@@ -408,7 +408,7 @@ static bool wants(const struct delivery_scope *s, struct span text)
 
 /* The version that counts since a change of this key, and which level has it; NULL: none does any
  * more. False: the change is none for this scope. keys: KEYS_CONFIG, KEYS_FLAG. */
-static bool effective(const struct kv *kv, const struct delivery_scope *s, enum keys_name keys,
+static bool effective(const struct kv *kv, const struct delivery_scope *s, enum keys_prefix_id keys,
                       const struct kv_version *now, struct arena *arena, struct span *key,
                       const struct kv_version **out, size_t *from)
 {
@@ -539,7 +539,7 @@ bool push_encode_changes(const struct kv *kv, const struct delivery_scope *s,
 
 /* ---- the same for one subscriber, while rollouts are under way ---- */
 
-static enum keys_name keys_of(const struct delivery_scope *s)
+static enum keys_prefix_id keys_of(const struct delivery_scope *s)
 {
     return s->kind == DELIVERY_FLAGS ? KEYS_FLAG : KEYS_CONFIG;
 }

@@ -173,17 +173,18 @@ struct secret_changes {
     int64_t revision;
     struct span json; /* a JSON array with the names and versions of the changed secrets */
 };
-/* Finds the subscriber's secrets whose newest version has changed since revision user->since. */
-struct secret_changes push_find_secret_changes(const struct subscriber_secret_usage *user,
-                                               struct arena *arena);
+/* Finds the subscriber's secrets whose newest version has changed since revision usage->since. */
+struct secret_changes push_find_rotated_secrets(const struct subscriber_secret_usage *usage,
+                                                struct arena *arena);
 /* Appends the body of a "secrets" message, which follows push_begin_message. */
-void push_encode_secret_changes(const struct secret_changes *c, int64_t revision, int stagger,
-                                struct buf *out);
+void push_encode_rotated_secrets(const struct secret_changes *c, int64_t revision, int stagger,
+                                 struct buf *out);
 /* Splits "NAMESPACE/PATH". Returns false if it is not the name of a secret. */
 bool push_split_secret_name(struct span name, struct span *name_space, struct span *path);
 bool push_is_secret_key(struct span key);
 /* True if a stored config refers to the secret with this store key. */
-bool push_secret_is_referenced(const struct links *links, struct span key, struct arena *arena);
+bool push_secret_is_referenced(const struct links *references, struct span key,
+                               struct arena *arena);
 
 /* Reconnection advice for a client: how long to wait, and which other members to try. */
 struct push_reconnect {

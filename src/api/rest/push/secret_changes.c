@@ -96,12 +96,12 @@ static void examine_config(struct search *x, size_t level, const struct kv_versi
     struct span key = rollout_get_served_version_info(u->view, v).key, environment, name, value;
     struct arena scratch;
     arena_open(&scratch, x->arena->alloc);
-    struct resolving r = { .world = u->world,
-                           .kv = u->kv,
-                           .arena = &scratch,
-                           .view = u->view,
-                           .on_secret = examine_secret,
-                           .on_secret_context = x };
+    struct resolve_context r = { .world = u->world,
+                                 .kv = u->kv,
+                                 .arena = &scratch,
+                                 .view = u->view,
+                                 .on_secret = examine_secret,
+                                 .on_secret_context = x };
     config_split_key(key, &environment, &name);
     if (!is_overridden(u, level, name, &scratch))
         r.err = resolve(&r, key, u->levels[0], kv_value(v), v->type, &value);
@@ -123,15 +123,15 @@ static void examine_environment(struct search *x, size_t level)
             examine_config(x, level, found.items[i]);
 }
 
-struct secret_changes push_find_secret_changes(const struct subscriber_secret_usage *user,
-                                               struct arena *arena)
+struct secret_changes push_find_rotated_secrets(const struct subscriber_secret_usage *usage,
+                                                struct arena *arena)
 {
     struct arena scratch;
     struct buf json;
-    struct span rest = user->named, name, name_space, path;
+    struct span rest = usage->named, name, name_space, path;
     arena_open(&scratch, arena->alloc);
     buf_open(&json, arena->alloc);
-    struct search x = { .user = user, .arena = &scratch };
+    struct search x = { .user = usage, .arena = &scratch };
     x.record = arena_alloc(&scratch, sizeof(*x.record));
     map_open(&x.seen, arena->alloc);
     jsonw_open(&x.w, &json);
@@ -139,7 +139,7 @@ struct secret_changes push_find_secret_changes(const struct subscriber_secret_us
     while (rest.len && span_sized(&rest, rest.len, &name))
         if (push_split_secret_name(name, &name_space, &path))
             examine_secret(&x, name_space, path);
-    for (size_t level = 0; level < user->n_levels; level++)
+    for (size_t level = 0; level < usage->n_levels; level++)
         examine_environment(&x, level);
     jsonw_array_end(&x.w);
     map_close(&x.seen);
@@ -152,10 +152,10 @@ bool push_is_secret_key(struct span key)
     return span_starts(key, keys_prefix(KEYS_SECRET));
 }
 
-bool push_secret_is_referenced(const struct links *links, struct span key, struct arena *arena)
+bool push_secret_is_referenced(const struct links *references, struct span key, struct arena *arena)
 {
     struct span name_space, path;
-    struct config_callbacks world = { .links = links };
+    struct config_callbacks world = { .links = references };
     struct config_errors referrers = { .n = 0 };
     if (!push_split_secret_name(span_from(key, keys_prefix(KEYS_SECRET).len), &name_space, &path))
         return false;
@@ -163,8 +163,8 @@ bool push_secret_is_referenced(const struct links *links, struct span key, struc
     return referrers.n > 0;
 }
 
-void push_encode_secret_changes(const struct secret_changes *c, int64_t revision, int stagger,
-                                struct buf *out)
+void push_encode_rotated_secrets(const struct secret_changes *c, int64_t revision, int stagger,
+                                 struct buf *out)
 {
     buf_format(out, "\"revision\":%lld,\"stagger\":%d,\"secrets\":", (long long)revision, stagger);
     buf_span(out, c->json);

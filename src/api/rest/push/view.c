@@ -45,7 +45,7 @@ static bool is_local_failure(enum err e)
     return e == ERR_SEALED || e == ERR_PROVIDER || e == ERR_UNHEALTHY;
 }
 
-static enum err visit_config(const struct push_view_reader *reader, struct resolving *r,
+static enum err visit_config(const struct push_view_reader *reader, struct resolve_context *r,
                              const struct kv_version *v, struct buf *json)
 {
     struct config_item item;
@@ -82,13 +82,13 @@ enum err push_visit_configs_in_scope(const struct push_view_reader *reader, stru
     struct buf json;
     size_t bytes = 0, work = 0;
     struct kv_range_result found = list_configs(reader, arena);
-    struct resolving r = { .world = reader->world,
-                           .kv = reader->kv,
-                           .arena = &scratch,
-                           .view = reader->rollouts,
-                           .secrets = true,
-                           .on_lookup = reader->on_lookup,
-                           .on_lookup_context = reader->world->context };
+    struct resolve_context r = { .world = reader->world,
+                                 .kv = reader->kv,
+                                 .arena = &scratch,
+                                 .view = reader->rollouts,
+                                 .secrets = true,
+                                 .on_lookup = reader->on_lookup,
+                                 .on_lookup_context = reader->world->context };
     enum err e = found.more ? ERR_VIEW_TOO_LARGE : ERR_OK;
     *detail = NULL;
     arena_open(&scratch, arena->alloc);

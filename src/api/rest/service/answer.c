@@ -453,17 +453,17 @@ static bool choose_region(struct response_writer *t)
            (all && span_equal(a->region, all->self));
 }
 
-void rest_respond_services(const struct service_request *ask, const struct service_view *view,
+void rest_respond_services(const struct service_request *request, const struct service_view *view,
                            struct arena *arena, struct http_answer *out)
 {
-    struct response_writer t = { .ask = ask, .view = view, .arena = arena };
+    struct response_writer t = { .ask = request, .view = view, .arena = arena };
     struct buf b;
-    size_t others = view->regions && span_is(ask->region, "*") ? view->regions->n : 0;
+    size_t others = view->regions && span_is(request->region, "*") ? view->regions->n : 0;
     if (!choose_region(&t)) {
         http_build_error(ERR_REGION_UNKNOWN, NULL, arena, out);
         return;
     }
-    if (ask->verb == SERVICE_TARGETS) {
+    if (request->verb == SERVICE_TARGETS) {
         t.targets = ARENA_NEW(arena, struct target_list);
         *t.targets = (struct target_list){ { .encode = encode_targets }, .end = &t.targets->first };
     }
@@ -473,22 +473,22 @@ void rest_respond_services(const struct service_request *ask, const struct servi
     for (size_t i = 0; i <= others; i++) {
         if (i)
             t.from = view->regions->items[i - 1];
-        write_services(&t, ask->verb == SERVICE_NAMES     ? write_name
-                           : ask->verb == SERVICE_TARGETS ? copy_targets
-                                                          : write_instances);
+        write_services(&t, request->verb == SERVICE_NAMES     ? write_name
+                           : request->verb == SERVICE_TARGETS ? copy_targets
+                                                              : write_instances);
     }
     jsonw_array_end(&t.w);
     http_answer_set_body(out, 200, "application/json", &b, arena);
     out->encoder = t.targets ? &t.targets->encoder : NULL;
 }
 
-void rest_respond_registration(const struct service_request *ask, struct arena *arena,
+void rest_respond_registration(const struct service_request *request, struct arena *arena,
                                struct http_answer *out)
 {
-    struct span id = rest_format_instance_id(ask, arena);
+    struct span id = rest_format_instance_id(request, arena);
     struct jsonw *w = http_begin_json_response(arena);
     jsonw_put_text(w, "instance_id", id);
     jsonw_put_text(w, "lease_id", id);
-    jsonw_put_number(w, "ttl_s", ask->check.ttl_ms / 1000);
+    jsonw_put_number(w, "ttl_s", request->check.ttl_ms / 1000);
     http_finish_json_response(w, 200, arena, out);
 }

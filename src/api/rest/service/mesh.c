@@ -183,7 +183,7 @@ static enum err plan_role(struct request_parser *r)
           (struct grant){
               .of = GRANT_CONFIGS, .place = SPAN(MESH_ENVIRONMENT), .prefix = SPAN("mesh/") },
           "read", all);
-    static const enum keys_name registry[] = { KEYS_SERVICE, KEYS_HEALTH, KEYS_MAINTENANCE };
+    static const enum keys_prefix_id registry[] = { KEYS_SERVICE, KEYS_HEALTH, KEYS_MAINTENANCE };
     for (size_t i = 0; i < sizeof(registry) / sizeof(*registry); i++)
         grants_add(all, (struct auth_permission){ AUTH_READ, keys_prefix(registry[i]),
                                                   keys_prefix_end(registry[i]) });

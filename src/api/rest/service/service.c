@@ -476,24 +476,25 @@ static void name_checks(struct service_request *a, struct arena *arena)
     a->record.n_checks = n;
 }
 
-const char *rest_fill_in_and_validate_registration(struct service_request *a, struct span agent,
-                                                   struct arena *arena)
+const char *rest_fill_in_and_validate_registration(struct service_request *request,
+                                                   struct span agent, struct arena *arena)
 {
-    CHECK(a->verb == SERVICE_REGISTER);
-    a->agent = agent;
-    a->name = a->record.name;
-    if (!a->id.len)
-        a->id = default_id(a, arena);
-    a->check.id = concat(arena, "service:", a->id, "");
-    a->check.name = concat(arena, "Service '", a->name, "' check");
-    if (a->n_checks && !a->has_ttl)
-        a->check.ttl_ms = 0; /* cluster members run the checks, so no heartbeat is needed */
-    name_checks(a, arena);
-    return catalog_validate_record(&a->record, a->id);
+    CHECK(request->verb == SERVICE_REGISTER);
+    request->agent = agent;
+    request->name = request->record.name;
+    if (!request->id.len)
+        request->id = default_id(request, arena);
+    request->check.id = concat(arena, "service:", request->id, "");
+    request->check.name = concat(arena, "Service '", request->name, "' check");
+    if (request->n_checks && !request->has_ttl)
+        request->check.ttl_ms = 0; /* cluster members run the checks, so no heartbeat is needed */
+    name_checks(request, arena);
+    return catalog_validate_record(&request->record, request->id);
 }
 
-struct span rest_format_instance_id(const struct service_request *a, struct arena *arena)
+struct span rest_format_instance_id(const struct service_request *request, struct arena *arena)
 {
-    return catalog_build_key("", catalog_escape_name(a->ns, arena),
-                             catalog_escape_name(a->name, arena), a->agent, a->id, arena);
+    return catalog_build_key("", catalog_escape_name(request->ns, arena),
+                             catalog_escape_name(request->name, arena), request->agent, request->id,
+                             arena);
 }

@@ -88,16 +88,16 @@ struct service_view {
  * Completes a registration with the host that it came from (`agent`) and with defaults, then
  * validates it. Returns an error message, or NULL.
  */
-const char *rest_fill_in_and_validate_registration(struct service_request *ask, struct span agent,
-                                                   struct arena *arena);
+const char *rest_fill_in_and_validate_registration(struct service_request *request,
+                                                   struct span agent, struct arena *arena);
 /* Returns the instance's id in the REST API: "NS/SERVICE/AGENT/ID". */
-struct span rest_format_instance_id(const struct service_request *ask, struct arena *arena);
+struct span rest_format_instance_id(const struct service_request *request, struct arena *arena);
 /* Responds to a successful registration of a service instance. */
-void rest_respond_registration(const struct service_request *ask, struct arena *arena,
+void rest_respond_registration(const struct service_request *request, struct arena *arena,
                                struct http_answer *out);
 /* Responds to a read-only query of the service catalog. For Prometheus targets, the caller must run
  * out->encoder to get the body. */
-void rest_respond_services(const struct service_request *ask, const struct service_view *view,
+void rest_respond_services(const struct service_request *request, const struct service_view *view,
                            struct arena *arena, struct http_answer *out);
 
 /* An instance as it was last sent to a subscriber. The hash of its JSON detects changes. */
