@@ -257,8 +257,8 @@ void agent_report_readiness(struct agent *a)
     if (first)
         agent_start_serving_clients(a);
     process_return_memory();
-    /* Report readiness even if the cluster is unreachable, so that an outage does not hold up the
-     * host's boot. */
+    /* Tell systemd that the agent is ready even if the cluster is unreachable, so that an outage
+     * does not hold up the host's boot. Do not do so if the cluster has refused this node. */
     if (a->ready || !a->sync.node_refused)
         process_notify("READY=1");
     if (a->ready)

@@ -196,7 +196,7 @@ static void on_ended(void *context, int fd, int events)
     for (int i = 0; i < SCRIPT_READS_MAX && read_output(r); i++)
         continue;
     close_script(r);
-    int status = process_script_kill_and_wait(r->process); /* kills what the script has started */
+    int status = process_script_kill_and_wait(r->process); /* also kills the script's children */
     r->process = 0;
     finish(r,
            status == 0   ? CATALOG_PASSING

@@ -6,8 +6,9 @@ enum {
     /* Stop reading from a client once this much of its input is buffered. */
     AHEAD_BYTES_MAX = 256 << 10,
     CLIENT_IDLE_MS = 120000,
-    /* How long a client that has half-closed its connection is kept. The time is short, because a
-     * client that has disconnected looks the same. */
+    /* How long the connection is kept after the client has shut down its sending side. The client
+     * may still be waiting for a response, but it may also have disconnected. The agent cannot tell
+     * which, so the time is short. */
     HALF_CLOSED_MS = 5000,
     ACCEPT_PAUSE_MS = 100,
 };

@@ -8,9 +8,9 @@ enum {
     /* The timeout for the last member that is tried. It is longer than the others, because a member
      * may be waiting for its recursors. */
     DNS_LAST_ATTEMPT_MS = 4000,
-    /* After DNS queries have failed over, the agent switches them back to the member with a quorum
-     * at most once in this interval. Each switch delays queries if that member's DNS server is
-     * still not responding. */
+    /* Suppose that the preferred member's DNS server has failed, and queries have moved to another.
+     * The agent then tries the preferred one again at most once in this interval, because each try
+     * delays queries if it is still down. */
     DNS_FOLLOW_MS = 10000,
     DNS_FLAG_RESPONSE = 0x80,
     DNS_FLAG_AUTHORITATIVE = 0x04,
@@ -110,9 +110,11 @@ static void respond_with_code(struct dns_query *q, enum dns_code code)
     respond(q, span_of(bytes, dns_finish_response(&answer, code)));
 }
 
-/* Finds a cached reply to the query. The cache can hold a complete reply and a newer truncated one
- * for the same question. A TCP client gets only the complete reply. A UDP client gets the truncated
- * one, unless the complete reply is longer and fits the client's size limit. */
+/* Finds a cached reply to the query. The cache can hold two replies to one question: a complete
+ * one, and a newer one that was truncated for UDP.
+ *
+ * A TCP client can use only the complete reply. A UDP client gets the complete reply if it is
+ * longer and still fits the client's size limit, and otherwise the truncated one. */
 static bool find_cached(struct dns_query *q, struct span *reply)
 {
     struct span truncated;
@@ -141,7 +143,7 @@ static struct span adapt_reply(struct dns_query *q, struct span reply)
     answer.cut = !q->client && (answer.cut || (reply.data[2] & DNS_FLAG_TRUNCATED));
     answer.authoritative = reply.data[2] & DNS_FLAG_AUTHORITATIVE;
     answer.recursion = reply.data[3] & DNS_FLAG_RECURSION;
-    /* The EDNS Client Subnet scope is the whole prefix that the client sent. */
+    /* Declare the answer valid for exactly the subnet that the client sent (EDNS Client Subnet). */
     answer.scope = q->question.subnet.len ? q->question.subnet.data[2] : 0;
     return span_of(answer.data, dns_finish_response(&answer, code));
 }
@@ -158,9 +160,11 @@ static bool respond_from_cache(struct dns_query *q)
 
 /* ---- asking the members ---- */
 
-/* Directs DNS queries to the host of the member `server`, which has reported a quorum in a
- * heartbeat response. DNS replies themselves do not show whether a member has a quorum. If several
- * members share that host, picks the entry of --dns-servers with the same index as the member. */
+/* Sends future DNS queries to the host of the member `server`, whose heartbeat response has shown
+ * that it has a quorum. DNS replies do not show that, so DNS follows the heartbeats.
+ *
+ * Several entries of --dns-servers may be on that host. The search starts at index `server`, so
+ * that the right entry is found if both lists of servers have the same order. */
 void agent_dns_prefer_server(struct agent *a, size_t server)
 {
     struct agent_servers *dns = &a->dns_servers;

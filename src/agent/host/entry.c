@@ -116,9 +116,9 @@ struct agent_registration *agent_registration_put(struct agent *a,
     e->sent_ms = e->critical_ms = loop_now_ms(a->loop);
     inherit_results(e, old);
     e->status_unsent = old && d->kind == CONSUL_IS_CHECK;
-    /* If the service's name has changed, queue its checks and maintenance to be sent again, because
-     * members of earlier releases drop them in a rename. If the new name comes from a definition
-     * file, do not queue the maintenance here: the next comparison with the catalog handles it. */
+    /* Members of earlier releases drop a service's checks and maintenance when it is renamed, so
+     * queue them to be sent again. The exception is the maintenance of a service that a definition
+     * file renamed, which the next comparison with the catalog handles. */
     bool renamed = old && !span_equal(old->is.service.name, e->is.service.name);
     for (size_t i = 0; renamed && i < a->entries.n; i++)
         if (agent_registration_belongs_to_service(a->entries.items[i], e->is.id) &&
@@ -139,8 +139,8 @@ void agent_registration_remove(struct agent_registration *e)
 {
     struct agent *a = e->agent;
     agent_check_stop(e);
-    /* Clear `complained` when the entry is first removed. If a member then refuses the
-     * deregistration, that is logged even if an earlier refusal of the registration was. */
+    /* `complained` means that a refusal of this entry has been logged. Clear it when the removal
+     * begins, so that a refused deregistration is logged too. */
     e->complained = e->complained && e->gone;
     e->gone = true;
     e->refused = false;
@@ -252,7 +252,7 @@ static const char *definition_error(const struct loading *l, const struct loaded
 {
     const struct consul_definition *d = one->is;
     const struct loaded *first = find_loaded(l, d->kind, d->id);
-    /* Counts the checks of the same service or node. For the node, start at 1 to include its
+    /* n counts the checks that belong to the same service or node as d. A node starts with one, its
      * built-in heartbeat check. */
     size_t n = !d->service_id.len;
     if (first != one)
@@ -336,9 +336,9 @@ static bool is_ttl_check(const struct agent_registration *e)
     return !e->gone && e->is.kind == CONSUL_IS_CHECK && !e->is.check.target.len;
 }
 
-/* Formats the line "STATUS ID\n" with which a failing TTL check is saved. The ID is percent-encoded
- * and so has no space or newline. A substring search for one line therefore cannot match a part of
- * another. */
+/* Formats the line "STATUS ID\n" that records a failing TTL check on disk. The ID is
+ * percent-encoded, so it contains no space or newline. A plain substring search can therefore find
+ * this line without matching a part of another. */
 static struct span failure_line(const struct agent_registration *e, enum catalog_status status,
                                 struct arena *arena)
 {

@@ -9,7 +9,9 @@ enum {
      * proxies. */
     IDLE_MS = 20000,
     IDLE_MAX = 8,
-    RATE_PAUSE_MS = 1100, /* The lowest rate is one request a second. */
+    /* Pause before a rate-limited request is retried. The strictest limit allows one request a
+     * second. */
+    RATE_PAUSE_MS = 1100,
     UNPACED_MS = 10000,
 };
 
@@ -72,8 +74,9 @@ static void format_server(const struct agent_server *s, char out[TCP_ADDRESS_MAX
 static void attempt(struct upstream_request *x);
 static void on_timeout(void *context);
 
-/* Closes the idle connections to a member that has failed. If a heartbeat failed, also moves
- * waiting requests to another member, because a blocking query cannot detect the failure itself. */
+/* Stops using a member that has failed, and closes the idle connections to it. If the failure was a
+ * heartbeat's, the retryable requests that wait at that member move to another one. A blocking
+ * query would not notice the failure, because it expects a long silence. */
 static void abandon_server(struct agent *a, size_t server, bool by_heartbeat)
 {
     agent_stop_preferring_server(&a->servers, server);
@@ -133,10 +136,11 @@ static void move_to_current(void *context)
     attempt(x);
 }
 
-/* Handles a member's report that it has a quorum. Reads that are waiting at other members are
- * restarted at this member, because the agent sends no heartbeats to the others and would not
- * notice if they were cut off. The agent's own writes are not restarted, because that could reorder
- * them. */
+/* Called when the member `server` reports that it has a quorum. Reads that are waiting at other
+ * members are restarted at this one. The agent sends heartbeats only to this member, so it would
+ * not notice if the others lost contact with the cluster.
+ *
+ * The agent's own writes are not restarted, because they could then be applied out of order. */
 void agent_on_server_has_quorum(struct agent *a, size_t server)
 {
     char name[TCP_ADDRESS_MAX];
@@ -194,8 +198,9 @@ static size_t count_idle(const struct agent *a)
     return n;
 }
 
-/* Resets the count of failed attempts of each waiting blocking query. Such a query can outlast
- * several member failures, and should not give up while the cluster answers heartbeats. */
+/* Resets the count of failed attempts of each waiting blocking query. A query can wait for minutes,
+ * so unrelated member failures can add up until it has tried every member. It should not give up
+ * while the cluster still answers heartbeats. */
 static void forget_failures(struct agent *a)
 {
     for (struct member_connection *c = a->connections; c; c = c->next)
@@ -232,8 +237,8 @@ static void deliver(struct member_connection *c, const struct http1_response *r)
     buf_close(&in);
 }
 
-/* True if the response is a 502, 503 or 504 from a proxy in front of the member. The member itself
- * uses 503 to report an unhealthy service instance, but such a response has the header
+/* True if the response is a gateway error (502, 503 or 504) from a proxy in front of the member. A
+ * member also sends 503, to report an unhealthy service instance, but it then adds the header
  * X-Consul-Reason. */
 static bool is_from_proxy(const struct http1_response *r)
 {
@@ -247,11 +252,12 @@ static void send_after_pause(void *context)
     attempt(x);
 }
 
-/* Schedules a second attempt of a rate-limited request, and returns true if it did. Without the
- * pause, a sequence of requests that is longer than the limit's burst would never complete.
+/* If the response is 429 (rate limited), schedules a retry after a pause and returns true. Without
+ * the pause, a series of more requests than the limit allows in one burst could never finish.
  *
- * If the second attempt is refused too, other clients are using up the rate. The agent then stops
- * pausing for a while, because each pause delays the check results of all its services. */
+ * If the retry gets 429 too, other clients are using up the limit, and pausing does not help. The
+ * agent then stops pausing for UNPACED_MS, because each pause delays the check results of all its
+ * services. */
 static bool pause_if_rate_limited(struct upstream_request *x, const struct http1_response *r)
 {
     struct agent *a = x->agent;

@@ -40,8 +40,8 @@ struct agent_conn_options {
     struct tls_context *tls; /* NULL for plaintext */
     struct span tls_name;    /* the TLS server name; if empty, the host of the address is used */
     bool datagram;
-    /* True if the link goes to a cluster member. Its host name is then resolved without queuing
-     * behind the DNS lookups of health checks. */
+    /* True if the connection goes to a cluster member. Resolving a member's host name does not wait
+     * for the DNS lookups that health checks have queued. */
     bool to_member;
 };
 
@@ -82,7 +82,9 @@ struct upstream_request {
     int64_t wait_end_ms;
     char why[TCP_WHY_MAX + TCP_ADDRESS_MAX];
     bool sent;
-    bool abandoned; /* A member has not answered, and may still apply the request. */
+    /* An attempt was sent but timed out or failed without a response. That member may still apply
+     * the request. */
+    bool abandoned;
     size_t server;
 
     struct agent *agent; /* NULL unless the exchange is running */
@@ -100,8 +102,8 @@ void agent_upstream_send_request(struct agent *a, struct upstream_request *x, st
 /* Cancels the request `x`. Does nothing if it is not in progress. */
 void agent_upstream_cancel_request(struct upstream_request *x);
 void agent_upstream_close_all(struct agent *a);
-/* These two functions record whether a member has a quorum, according to its response to a
- * heartbeat. Clients' pending reads are moved to the member that has a quorum. */
+/* Call one of these when a member's response to a heartbeat shows whether it has a quorum. If it
+ * has, the clients' reads that wait at other members are moved to it. */
 void agent_on_server_has_quorum(struct agent *a, size_t server);
 void agent_on_server_lacks_quorum(struct agent *a, size_t server);
 /* Returns the connect timeout, after which the next member is tried. */
@@ -136,7 +138,7 @@ struct agent_client {
     struct http1 *http; /* NULL for DNS */
     bool closing;       /* close the connection once the output is sent */
     bool input_ended;
-    /* While a request waits for its answer: what to call if the client goes away. */
+    /* If a request is in progress, cancel(pending) is called when the client disconnects. */
     void (*cancel)(void *pending);
     void *pending;
     struct loop_timer resume, idle;
@@ -156,7 +158,7 @@ bool agent_dns_handle_next_query(struct agent_client *c);
 void agent_respond_text(struct agent_client *c, int status, struct span text);
 void agent_relay_response(struct agent_client *c, const struct http1_response *r);
 void agent_respond_unreachable(struct agent_client *c, const struct upstream_request *x);
-/* Drops the cached answers of a credential if the response says that it is not valid. */
+/* If `r` is the error "ACL not found", drops all responses that were cached for `credential`. */
 void agent_evict_cache_if_token_invalid(struct agent *a, struct span credential,
                                         const struct http1_response *r);
 void agent_dns_on_udp_readable(void *agent, int fd, int events);
@@ -166,13 +168,15 @@ void agent_dns_close(struct agent *a);
 
 /* ---- local.c: reads of this host's services and checks ---- */
 
-/* Answers a read of this host's services or checks from the agent's entries.
+/* Answers a request for this host's services or checks from the agent's own registrations.
  *
- * `server_response` is a member's JSON response to the same request without a filter, and
- * `readable_header` is that response's CONSUL_READABLE_HEADER. They show what the caller may read.
- * The response may be empty if all entries were registered with the caller's `token`. If `current`
- * is set, the maintenance state comes from the member's response, and otherwise from the agent's
- * copy. */
+ * The agent cannot check permissions, so the request was first sent to a member, without its
+ * filter. `server_response` is the member's JSON response and `readable_header` its
+ * CONSUL_READABLE_HEADER; together they show what the caller may read. The response may be empty if
+ * everything was registered with the caller's `token`.
+ *
+ * If `current` is set, the maintenance state is taken from the member's response instead of from
+ * the agent's copy. */
 void agent_respond_from_local_state(struct agent *a, const struct consul_call *c, struct span token,
                                     struct span server_response, struct span readable_header,
                                     bool current, struct arena *arena, struct http_answer *out);
@@ -188,12 +192,13 @@ struct agent_registration {
     struct arena arena;
     struct consul_definition is;
     bool from_file;
-    /* If a definition file has renamed this service: the token that was used with the old name. It
-     * is kept until the cluster accepts the new name, because the new token may not be allowed to
-     * remove the old instance. */
+    /* The ACL token that this service had before a definition file renamed it. It is kept until the
+     * cluster accepts the new name, because the new token may not be allowed to deregister the
+     * service under its old name. */
     struct span former_token;
-    /* Changes that have yet to be sent to the cluster: the removal, the definition and the status.
-     * A removed (`gone`) entry is kept only until its removal is sent. */
+    /* What the agent has yet to send to the cluster: the entry's removal (`gone`), its definition
+     * (`unsent`) or its check status (`status_unsent`). A `gone` entry is freed once its removal is
+     * sent. */
     bool gone, unsent, status_unsent;
     /* A member has refused this entry since the agent last compared its entries with the
      * catalog. */
@@ -203,18 +208,19 @@ struct agent_registration {
     /* The service's tags as overridden in the catalog, in JSON. The agent keeps them when it
      * registers the service again to repair a difference. */
     struct buf kept_tags;
-    /* `seen` is true if the service appeared when the agent last listed the catalog with the
-     * agent's token. A missing service may only be hidden from that token, so the agent follows up
-     * with two reads that use the service's own token: first the service, then its checks.
-     * `list_due` says which of these reads is next. */
+    /* `seen` is true if the service was listed when the agent last read the catalog with the
+     * agent's ACL token. A service that was not listed may exist but be hidden from that token. The
+     * agent then reads the service, and after it its checks, with the service's own token.
+     * `list_due` says which of those two reads comes next. */
     enum { LIST_NOTHING, LIST_SERVICE, LIST_CHECKS } list_due;
     bool seen;
-    /* For a maintenance entry: it was missing from the cluster's last list of the node's checks. */
+    /* True if this is a maintenance entry, and the cluster's last list of the node's checks did not
+     * include it. */
     bool unlisted;
-    /* True if this entry is to be removed with catalog/deregister instead of a /v1/agent endpoint.
-     * It is set for an entry that only the catalog has, and after a first removal has failed. The
-     * /v1/agent endpoints can answer 404 when a permission is missing, whereas catalog/deregister
-     * reports the denial. */
+    /* True if this entry must be removed with /v1/catalog/deregister instead of a /v1/agent
+     * endpoint. That applies to an entry that exists only in the catalog, and to the retry of a
+     * failed removal. The retry changes endpoints because /v1/agent can hide a missing permission
+     * behind a 404, whereas /v1/catalog reports it. */
     bool foreign;
 
     enum catalog_status status;
@@ -288,9 +294,9 @@ void maintenance_mode_reconcile_local_entries(struct agent *a, const struct jdoc
  * service's own token. */
 void maintenance_mode_reconcile_service(struct agent *a, struct span service_id,
                                         const struct jdoc *checks);
-/* Records a client's write that turns this maintenance on or off. `accepted` means that a member
- * accepted the write. `outcome_unknown` means that a member did not answer, and may still apply it.
- * Both can be true after a retry. */
+/* Records the outcome of a client's request to turn the maintenance `d` on or off. `accepted` means
+ * that a member accepted the request. `outcome_unknown` means that a member did not answer, and may
+ * still apply it. Both are true if one member timed out and the next accepted the retry. */
 void maintenance_mode_record_client_write(struct agent *a, const struct consul_definition *d,
                                           bool enable, bool accepted, bool outcome_unknown);
 /* Records that the service's maintenance, if any, was turned off by a provisional write (one
@@ -357,10 +363,10 @@ struct late_write {
     int64_t until_ms;
     bool on;
     bool reversed; /* A later write through this agent has made the opposite change. */
-    /* Set if the maintenance was turned off by a provisional write (one accepted without a quorum).
-     * If the maintenance then appears again, the agent normally does nothing, because committing
-     * that write will end it on all members. The agent turns it off again only if the service was
-     * renamed in the meantime, because a rename rewrites the maintenance. */
+    /* Set if this write ended the maintenance provisionally, that is, without a quorum. The
+     * maintenance can reappear until the write is committed. The agent normally ignores that,
+     * because the commit will end it on all members. But a rename of the service writes the
+     * maintenance anew, so after a rename the agent must end it again. */
     bool only_if_renamed;
 };
 
@@ -369,14 +375,16 @@ struct agent_sync {
     struct arena arena; /* holds the data of the agent's current request to a member */
     struct loop_timer wake, compare, beat, after_merge;
     enum sync_step step; /* the current step of comparing the agent's entries with the catalog */
-    /* Clients' writes wait until the entries that the cluster has lost are registered again. */
+    /* If true, clients' writes wait until the agent has registered again what the cluster has
+     * lost. */
     bool holds_writes;
     bool node_unsent;
     /* The node's address and metadata have yet to be sent. They are written with catalog/register,
      * which needs a quorum. */
     bool record_unsent;
-    /* Hash of the node's address in the catalog, taken when the catalog last showed the node as not
-     * alive. The agent may replace that address without reporting a name conflict. */
+    /* Hash of the address that the catalog had for this node name when the node was last seen dead.
+     * No live host uses the name at that address, so the agent may overwrite the address without
+     * reporting a name conflict. */
     uint64_t old_address;
     size_t next_to_ask; /* without a quorum: the member that gets the next heartbeat */
     /* True if the last response to a heartbeat or to another of the agent's own requests reported
@@ -390,8 +398,8 @@ struct agent_sync {
     /* The cluster's ID and revision when the agent last read the maintenance state from it. A
      * different ID or a lower revision later on means that the cluster was restored. */
     struct agent_history history;
-    /* Incremented at each update of the maintenance entries. It shows whether a cached response is
-     * older than those entries. */
+    /* Incremented whenever the agent's maintenance entries change. Each cached response stores this
+     * value, which shows whether the entries have changed since it was cached. */
     uint64_t marks_version;
     /* A hash of each maintenance check that the agent has seen in the catalog, oldest first. They
      * let the agent recognize an old maintenance that a restore from a backup brings back. */
@@ -403,21 +411,26 @@ struct agent_sync {
     /* True if a definition file has changed a service's name since the agent last began to compare
      * its entries with the catalog. */
     bool renamed;
-    int64_t unpaced_until_ms; /* Until then, a rate-limited request fails without a pause. */
-    bool paused;              /* Sending is paused until the next comparison with the catalog. */
-    /* A client's write is sent next. Clients' writes alternate with the agent's own requests. */
+    /* Until this time, a request that gets 429 fails at once instead of being retried after a
+     * pause. */
+    int64_t unpaced_until_ms;
+    bool paused; /* Sending is paused until the next comparison with the catalog. */
+    /* True if the next request to send is a client's write. Those alternate with the agent's own
+     * requests. */
     bool clients_turn;
     /* `kind` and `id` identify the service, check or maintenance that the agent is currently
      * sending to a member. */
     enum consul_definition_kind kind;
     struct span id;
     bool removes;
-    /* True if the current deregistration uses a /v1/agent endpoint because catalog/deregister needs
-     * a quorum. A 404 can then mean either "not registered" or "permission denied". */
+    /* True if the current deregistration had to use a /v1/agent endpoint, because
+     * /v1/catalog/deregister needs a quorum. A 404 response is then ambiguous: it can mean "not
+     * registered" or "permission denied". */
     bool ambiguous;
-    bool keeps_node; /* The agent is stopping, and cannot deregister the node. */
-    /* Progress of the shutdown. `leaving` is set when the agent reads the maintenance state for the
-     * last time. `left` is set when it has no further requests to send. */
+    /* Set during shutdown if the node has to stay registered in the catalog. */
+    bool keeps_node;
+    /* The stages of a shutdown. `leaving` is set when the agent starts its final read of the
+     * maintenance state, and `left` when it has sent all its requests. */
     bool leaving, left;
     bool warned;    /* The warning that the agent's token cannot read services has been logged. */
     char why[1024]; /* the error message of the last failure */
@@ -474,11 +487,11 @@ struct agent {
     struct file *folder_lock;
 
     struct agent_servers servers, dns_servers;
-    /* The member with a quorum to whose host DNS queries were last directed; see
-     * agent_dns_prefer_server. */
+    /* Index in `servers` of the member whose host is preferred for DNS queries, because it has a
+     * quorum; see agent_dns_prefer_server. */
     size_t dns_followed;
-    /* The earliest time at which DNS queries switch back to the member `dns_followed`, after they
-     * have failed over to another. */
+    /* If DNS queries have failed over to another host, they do not return to the host of
+     * `dns_followed` before this time. */
     int64_t dns_follow_ms;
     struct tls_context *tls, *check_tls[2][2];
     struct worker *lookups[2];

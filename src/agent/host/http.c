@@ -210,8 +210,9 @@ static void end_hold(void *context)
         send_to_member(q);
 }
 
-/* Adjusts the X-Consul-Index of a cached response to the client's ?index, as a member would.
- * Returns false if the client has seen a newer response. */
+/* Prepares the X-Consul-Index of a cached response for a client that has sent ?index=N. If the
+ * cached index is below N, it is adjusted by the rules that a member uses. Returns false if the
+ * client has already seen newer data, so that the cached response must not be used. */
 static bool adapt_index(struct api_request *q, struct span *text, uint64_t *index)
 {
     (void)number_digits(*text, index);
@@ -235,7 +236,8 @@ static bool adapt_lag(struct api_request *q, struct span *text, int64_t age_ms)
     return !q->call.max_stale_ms || lag_ms <= (uint64_t)q->call.max_stale_ms;
 }
 
-/* Returns true if the request is answered, or is a blocking query that now waits for a member. */
+/* Tries to serve the request from the cache. Returns true if the caller has nothing left to do: the
+ * request is answered, or it is a blocking query that now waits for a member. */
 static bool respond_from_cache(struct api_request *q)
 {
     struct agent *a = q->client->agent;
@@ -350,9 +352,10 @@ static enum err add_unless_local(void *query, struct span name, struct span valu
     return ERR_OK;
 }
 
-/* Returns true if the agent builds the response to this read itself. The request still goes to a
- * member, to check permissions, but without its filter and format parameters. Returns false for an
- * invalid request, which is forwarded unchanged so that the member rejects it. */
+/* Returns true if the agent answers this read from its own registrations. The request is still sent
+ * to a member, to learn what the caller may read, so its filter and format parameters are removed
+ * here. For an invalid request it returns false, so that a member gets it unchanged and rejects
+ * it. */
 static bool make_local(struct api_request *q)
 {
     struct http_answer refusal;

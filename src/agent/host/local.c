@@ -47,9 +47,10 @@ static struct span item_of(const struct agent_registration *service, struct aren
     return arena_take(arena, &b);
 }
 
-/* Returns a service's priority in CONSUL_READABLE_HEADER, the header in which the agent asks a
- * member which services the caller may read. The header's size is limited, so lower ranks are
- * listed first. The service that the request names has rank 0. */
+/* The agent asks a member which services the caller may read by listing them in
+ * CONSUL_READABLE_HEADER. Not all may fit, so they are added in the order of the rank that this
+ * function returns. The service that the request names comes first, followed by those that the
+ * cluster may not have. */
 static int rank_of(const struct agent_registration *e, const struct consul_call *c)
 {
     if (span_equal(c->name, e->is.id) || span_equal(c->name, e->is.service.name))
@@ -161,8 +162,8 @@ static void take_health(struct local_read *l, const struct jdoc *listed)
 {
     const struct jdoc *checks = jdoc_get_typed(listed, "Checks", JDOC_ARRAY);
     struct consul_host_item *service = take_service(l, jdoc_get(listed, "Service"), "ID", "Tags");
-    /* Detect maintenance from the member's "AggregatedStatus" instead of from "Checks". If the
-     * whole node is in maintenance, the caller may not be allowed to see the check that says so. */
+    /* Use "AggregatedStatus" to detect maintenance, not "Checks". The maintenance of a whole node
+     * is a node check, which may be missing from "Checks" because the caller may not read it. */
     if (service && l->current && span_is(jdoc_get_text(listed, "AggregatedStatus"), "maintenance"))
         service->status = CATALOG_MAINTENANCE;
     for (uint32_t i = 0; checks && i < checks->n; i++)

@@ -90,10 +90,12 @@ void maintenance_mode_on_service_rename(struct agent *a, struct span service_id)
             a->sync.late_writes[i].only_if_renamed = false;
 }
 
-/* True if a maintenance change seen in the cluster matches an earlier write that got no response
- * and that a client has since reversed. The cluster may have applied that write late, so the caller
- * undoes it. Each write matches only once, because an operator's deliberate change would look the
- * same. */
+/* Detects a write that was applied late. For example, a client's "enable maintenance" times out,
+ * the client then disables maintenance, and only then does the cluster apply the first request.
+ * Returns true if the given change matches such a write, and the caller then undoes it.
+ *
+ * Each write matches only once, so that the agent does not keep undoing an operator's deliberate
+ * change, which looks the same. */
 static bool take_late_write(struct agent *a, struct span service_id, bool on, struct span reason,
                             bool renamed)
 {
@@ -113,9 +115,9 @@ static bool take_late_write(struct agent *a, struct span service_id, bool on, st
     return false;
 }
 
-/* Handles a maintenance that the agent has on but the cluster has off. If an old, unanswered
- * "disable" request may have been applied late, queues the maintenance to be turned on again.
- * Otherwise frees the agent's copy. */
+/* Called when a maintenance is on at the agent but off in the cluster. The cause may be an old
+ * "disable" request that timed out and was applied late; the maintenance is then queued to be
+ * enabled again. Otherwise it has really ended, and the agent frees its copy. */
 static void free_or_resend(struct agent_registration *mark)
 {
     if (!mark->gone && take_late_write(mark->agent, mark->is.service_id, false, SPAN_NONE, false))
@@ -137,10 +139,12 @@ static bool remember_mark(struct agent_sync *s, uint64_t hash)
     return false;
 }
 
-/* Records that the agent has seen `check`, which represents a maintenance in the catalog. If the
- * agent had seen the same check before and the cluster was restored from a backup, the restore may
- * have brought back an outdated maintenance. Returns true if the agent will correct it, by turning
- * it off again or by sending a newer reason. */
+/* Undoes the effect of a restore on maintenance. `check` is the catalog's check that represents a
+ * maintenance, and the agent remembers each one that it sees. If a known one appears after the
+ * cluster was restored from a backup, it may be outdated.
+ *
+ * Returns true if it is outdated. The agent will then end the maintenance again, or send its newer
+ * reason. */
 static bool replace_restored_mark(struct agent *a, const struct jdoc *check, struct span token)
 {
     struct span id = jdoc_get_text(check, "CheckID"), reason = jdoc_get_text(check, "Notes");
@@ -198,12 +202,12 @@ static void copy_mark(struct agent *a, const struct jdoc *check)
         service && !span_equal(jdoc_get_text(check, "ServiceName"), service->is.service.name);
     if (replace_restored_mark(a, check, token) || end_late_mark(a, check, token, renamed))
         return;
-    /* If the catalog still has the service's old name and the agent has yet to send the new one,
-     * queue the maintenance to be sent again. Members of earlier releases drop it in a rename.
+    /* Members of earlier releases drop the maintenance when a service is renamed. So if the catalog
+     * still has the old name and the agent has yet to send the new one, queue the maintenance to be
+     * sent again too.
      *
-     * Do not queue it if a client renamed the service through the API. The cluster has already
-     * accepted that rename, so this response is outdated, and the maintenance may have ended
-     * since. */
+     * A rename through the API is different, because the cluster has already accepted it. The old
+     * name then shows that this response is outdated, and the maintenance may have ended since. */
     bool resend = renamed && (service->from_file || (mark && mark->unsent));
     if (!mark || !span_equal(mark->is.check.notes, reason)) {
         consul_build_maintenance_definition(service_id, reason, token, &a->sync.arena, &d);
@@ -268,8 +272,8 @@ static bool advance_history(struct agent *a, const struct http1_response *r)
     return restored;
 }
 
-/* True if the agent has a maintenance change that it has not sent yet. Also true if the cluster was
- * restored from a backup, and some service's state has yet to be read from it. */
+/* True if the agent has yet to send a maintenance change. After the cluster was restored from a
+ * backup, it is also true until the agent has read the state of each of its services. */
 static bool has_pending_marks(const struct agent *a)
 {
     for (size_t i = 0; i < a->entries.n; i++) {
@@ -299,9 +303,9 @@ static void save_history(struct agent *a)
         AGENT_LOG("cannot write %s: %s", path, strerror(errno));
 }
 
-/* Cleans up two kinds of maintenance entry that were missing from the cluster's last list of
- * checks. One is the node's own maintenance, which has evidently ended. The other is a maintenance
- * that the agent was about to turn off, which is no longer necessary. */
+/* Handles the maintenance entries that the cluster's last list of checks did not include, in the
+ * two cases where that is conclusive. The node's own maintenance has ended if it is not listed. A
+ * maintenance that the agent was about to end needs no request any more. */
 static void free_ended_marks(struct agent *a)
 {
     for (size_t i = a->entries.n; i-- > 0;) {

@@ -24,8 +24,9 @@ enum {
     /* Interval for resending an unchanged check status. It is far below the TTL with which the
      * check is registered in the cluster. */
     STATUS_REPEAT_MS = CONSUL_AGENT_CHECK_TTL_S * 1000 / 24,
-    /* Delay from the return of the quorum until the agent compares its entries with the catalog a
-     * second time. It is longer than members wait before they commit their provisional writes. */
+    /* When the quorum returns, the agent compares its entries with the catalog, and does so again
+     * after this delay. The delay is long enough for members to start committing their provisional
+     * writes. */
     AFTER_MERGE_MS = 5000,
     REASON_MAX = 300,
     /* Maximum length of a maintenance reason that the agent sends. It must fit into a URL. */
@@ -58,13 +59,14 @@ void agent_sync_send_request(struct agent *a, const char *method, struct span pa
                                              .timeout_ms = AGENT_REQUEST_MS,
                                              .repeatable = true,
                                              .paced = true };
-    /* Use a short timeout until heartbeats start, because nothing else would detect a hung
-     * member. */
+    /* Use a short timeout until the agent has joined. Before that it sends no heartbeats, which
+     * would otherwise detect a member that hangs. */
     if (!a->joined && s->step <= STEP_MAINTENANCE)
         s->exchange.timeout_ms = agent_connect_timeout_ms(a);
     struct span headers = agent_build_node_name_and_token_headers(a, token, &s->arena);
-    /* While the agent does not know its address, omit the header that names its node. The member
-     * then identifies the host by its address, and reports that address. */
+    /* If the agent does not know its own address yet, omit the header with its node name. The
+     * member then identifies the host by the connection's source address, and returns that
+     * address. */
     if (!a->address[0])
         headers = span_from(headers,
                             agent_build_node_name_and_token_headers(a, SPAN_NONE, &s->arena).len);
@@ -170,9 +172,9 @@ static void on_heartbeat(struct upstream_request *x, const struct http1_response
             agent_set_timer(a, &a->sync.beat, 0, beat, a);
         agent_on_server_lacks_quorum(a, x->server);
     }
-    /* While there is no quorum, each heartbeat goes to the next member (`next_to_ask`) to look for
-     * one. All other requests stay with the member that just answered, because an untried member
-     * may hang. */
+    /* Without a quorum, heartbeats go to each member in turn (`next_to_ask`), to find one that has
+     * a quorum. Other requests go to the member that just answered, because the next one may
+     * hang. */
     bool follows = a->no_quorum && (r->status == 200 || agent_is_not_found_response(r));
     a->sync.next_to_ask = (x->server + 1) % a->servers.n;
     if (follows)
@@ -249,9 +251,9 @@ static const char *read_address(struct agent *a, const struct jdoc *self)
     return NULL;
 }
 
-/* True if the node in `self`, a response to agent/self, is a cluster member or has a generated name
- * such as "ip-10-0-0-5". Such a node also holds the services that its host registers without an
- * agent. */
+/* True if the node that `self` (a response of /v1/agent/self) describes may hold services that are
+ * not this agent's. That applies to a cluster member's node, and to a node with a generated name
+ * such as "ip-10-0-0-5". Services that a host registers without an agent are put on such nodes. */
 static bool is_shared_node(struct agent *a, const struct jdoc *self)
 {
     const struct jdoc *config = jdoc_get(self, "Config");
@@ -289,10 +291,9 @@ static const char *read_self(struct agent *a, const struct jdoc *self)
         a->sync.record_unsent = true;
     if (same || !alive)
         return NULL;
-    /* The catalog has a node with our name but not with our address. This is no name conflict if
-     * the catalog's address is empty, or is the outdated address that this agent has yet to
-     * replace. Both cases occur after registering without a quorum, because the address can be
-     * written only with a quorum. */
+    /* A live node has our name but not our address. Usually another host uses the name, but the
+     * node may be our own if we registered without a quorum, because an address can only be written
+     * with one. The catalog then has no address, or the old one that we have yet to replace. */
     if (!address.len || (a->sync.record_unsent && a->sync.old_address == hash_bytes(address, 0))) {
         a->sync.record_unsent = true;
         return NULL;
@@ -355,9 +356,9 @@ static void remove_foreign_check(struct agent *a, const struct jdoc *listed)
                                                 service ? service->is.token : SPAN_NONE);
 }
 
-/* Returns true if `e` cannot be compared with the catalog yet. A service that is missing from the
- * catalog's list (`listed` is NULL) may only be hidden from the agent's token. If it has its own
- * token, the service and its checks are compared after a second read with that token. */
+/* Returns true if comparing `e` with the catalog must wait for another read. A service that the
+ * catalog did not list (`listed` is NULL) may exist but be hidden from the agent's ACL token. If
+ * the service has its own token, it and its checks are first read again with that token. */
 static bool defer_comparison(struct agent_registration *e, const struct jdoc *listed)
 {
     if (e->is.kind == CONSUL_IS_SERVICE) {
@@ -497,12 +498,12 @@ static void send_step(struct agent *a)
 
 /* ---- sending entries ---- */
 
-/* Prepares to retry a deregistration with another token, and returns true if it is to be retried.
- * The service's own token may have been revoked, or may not cover the name that the service had
- * before a rename. The next tokens tried are `former_token` and then the agent's token.
+/* Returns true if a failed deregistration should be retried, and switches `e` to the next ACL
+ * token: first `former_token`, then the agent's. The service's own token may have been revoked, or
+ * may not cover the name that the service had before a rename.
  *
- * A service's first 404 is retried too, because the /v1/agent endpoints also return 404 for a
- * service that the token cannot read. */
+ * A 403 is retried, and so is a service's first 404, because the /v1/agent endpoints answer 404 if
+ * the token cannot read the service. */
 static bool retries_removal(struct agent_registration *e, const struct http1_response *r)
 {
     if (!e || !r || !e->agent->sync.removes || !e->gone)
@@ -707,9 +708,9 @@ void agent_sync_send_registration(struct agent_registration *e)
                             on_entry_sent);
 }
 
-/* The order in which entries are sent. It keeps a service from briefly looking healthy when it is
- * not: the node's checks and maintenance go before the services, and a service's maintenance
- * (RANK_MARK) goes before its checks. */
+/* The order in which entries are sent to the cluster. Whatever can make a service unhealthy goes as
+ * early as possible, so that the service does not briefly look healthy. The node's checks and
+ * maintenance precede the services, and a service's maintenance (RANK_MARK) precedes its checks. */
 enum send_rank { RANK_NODE, RANK_SERVICE, RANK_MARK, RANK_CHECK, RANK_RESULT_OR_REMOVAL };
 
 static enum send_rank rank_of(const struct agent_registration *e)
@@ -795,12 +796,14 @@ static void on_last_checks(struct upstream_request *x, const struct http1_respon
     agent_sync_wake(a);
 }
 
-/* Returns the next service that needs a request during shutdown, or NULL.
+/* Returns the next service for which the agent must send a request during shutdown, or NULL.
  *
- * Services whose state must still be read from the cluster come first, because each such read saves
- * the agent's entries to disk. Then come the services to deregister one by one: all that are not in
- * maintenance if `node_stays`, and otherwise only those with their own token, which the agent's
- * token may not be allowed to remove. */
+ * First come the services whose state has yet to be read from the cluster, because each such read
+ * saves the agent's entries to disk.
+ *
+ * Next come the services that must be deregistered individually. Those in maintenance never are. If
+ * the node stays registered (`node_stays`), all others are. If not, only those with their own ACL
+ * token are, because the agent's token may not be allowed to remove them. */
 static struct agent_registration *next_to_leave(const struct agent *a, bool node_stays)
 {
     for (size_t i = 0; i < a->entries.n; i++)
@@ -843,9 +846,9 @@ static void leave(struct agent *a)
     }
 }
 
-/* Returns true if a client's write should be sent next, and false if the agent's own request
- * should. The two alternate, except that `holds_writes` delays clients until the catalog is
- * repaired. `next` is the agent's next entry to send, or NULL. */
+/* Decides whose request is sent next: true for a client's write, false for the agent's own. They
+ * normally alternate. While `holds_writes` is set, clients wait until the agent has repaired the
+ * catalog. `next` is the entry that the agent would send, or NULL. */
 static bool take_clients_turn(struct agent_sync *s, const struct agent_registration *next)
 {
     bool compares = s->step != STEP_NONE;

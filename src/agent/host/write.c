@@ -106,9 +106,9 @@ static void apply_maintenance(struct client_write *w)
 {
     struct consul_definition d;
     consul_build_maintenance_definition(w->call.name, w->call.reason, w->token, &w->arena, &d);
-    /* Incrementing `marks_version` makes the agent answer reads from its own copy of the
-     * maintenance state, instead of from cached responses. That copy may be outdated for other
-     * services, so refresh it from the cluster now. */
+    /* Cached responses do not show this change, so increment `marks_version`. Reads then use the
+     * agent's own copy of the maintenance state. That copy may be outdated for other services, so
+     * refresh it from the cluster now. */
     w->agent->sync.marks_version++;
     agent_schedule_anti_entropy(w->agent, 0);
     if (!w->call.enable)
@@ -176,10 +176,10 @@ bool agent_is_not_found_response(const struct http1_response *r)
                                 memmem(r->body.data, r->body.len, text.data, text.len));
 }
 
-/* Forgets that this write's ACL token was allowed to update the check. Called when a member reports
- * that the permission is gone, with 403 or "unknown check". If the agent still trusted the token,
- * it would accept further updates locally and later send them with the check's own token, bypassing
- * the denial. */
+/* Called when a member refuses a check update with 403 or "unknown check", so the write's ACL token
+ * may have lost its permission. Stops trusting that token (`reporter`). Otherwise the agent would
+ * accept its updates locally and later send them with the check's own token, which would bypass the
+ * refusal. */
 static void forget_reporter(const struct client_write *w)
 {
     struct agent_registration *e = target_of(w);
@@ -220,9 +220,9 @@ static void on_response(struct upstream_request *x, const struct http1_response 
         agent_schedule_anti_entropy(a, AGENT_RETRY_MS);
     if (r && (r->status == 403 || agent_is_not_found_response(r)))
         forget_reporter(w);
-    /* An "unknown service or check" error means that the cluster has lost the entry, or that the
-     * token has lost its permission. Register lost entries again and retry once, to rule out the
-     * first cause. */
+    /* "Unknown service" or "unknown check" has two possible causes: the cluster has lost the entry,
+     * or the token has lost its permission. Register any lost entries again and retry once. If the
+     * error remains, the permission is the cause. */
     if (r && agent_is_not_found_response(r) && is_by_owner(w) && !w->retried) {
         w->retried = true;
         agent_pause_writes_and_resync(a);
@@ -286,7 +286,8 @@ static void send_write(struct client_write *w)
                                          c->name);
     }
     agent_sync_send_request(a, "PUT", path, w->token, body, on_response);
-    a->sync.exchange.paced = false; /* A client must see its own rate limit. */
+    /* Pass a 429 on to the client instead of retrying. */
+    a->sync.exchange.paced = false;
 }
 
 /* Checks for a write that a member would accept but the agent cannot carry out. For such a write,

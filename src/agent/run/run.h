@@ -10,8 +10,8 @@ struct confman_answer;
 struct confman_list;
 struct confman;
 
-/* The variables and files that the program gets. They are rebuilt from all configs and secrets, and
- * compared with the previous ones to detect a change. */
+/* The environment variables and files that are generated for the child process. They are rebuilt
+ * from all configs and secrets, and compared with the previous result to detect a change. */
 struct rendered_output {
     struct buf variables;   /* "NAME=value", each ended by NUL */
     struct buf files;       /* path, NUL, enum file_kind (1 byte), length (varint), value */
@@ -20,8 +20,9 @@ struct rendered_output {
     int64_t revision;
     uint64_t configs_hash; /* a hash of the configs that ignores the values of secrets */
     uint64_t secret_variables_hash;
-    /* Hashes of all configs below the prefix, including unused ones. templates_hash does not cover
-     * the secrets that they refer to; values_hash does. */
+    /* Two hashes of all configs below the prefix, including unused ones. values_hash includes the
+     * values of the secrets that they refer to, and templates_hash does not. So if only values_hash
+     * changes, a secret has changed. */
     uint64_t templates_hash, values_hash;
     bool has_secrets;
     bool unavailable; /* rendering failed because the server is sealed or overloaded */
@@ -88,9 +89,9 @@ struct service_registration *service_registration_open(const struct options *o,
                                                        struct confman *client, struct loop *loop);
 void service_registration_start(
     struct service_registration *s); /* call when the program has started */
-/* Called when the health check next passes. If a restart takes too long, it is first called once
- * with well = false. The first start has no such timeout, because its normal duration is unknown.
- * Passing NULL to service_registration_set_ready_callback cancels the callback. */
+/* This callback is called with well = true when the health check next passes. If a restart takes
+ * too long, it is called once with well = false before that. The first start has no such timeout,
+ * because its normal duration is not known yet. To cancel the callback, set it to NULL. */
 typedef void served_ready(void *context, bool well);
 void service_registration_set_ready_callback(struct service_registration *s, served_ready *ready,
                                              void *context);

@@ -12,11 +12,11 @@ enum {
     UNHEALTHY_INTERVAL_MS = 200, /* probe interval while the process is unhealthy */
     HEALTHY_INTERVAL_MS = 2000,  /* probe interval while it is healthy */
     FAILURES_MAX = 3,            /* consecutive failed probes before the instance is critical */
-    /* A restarted process counts as failed if it is not healthy after this time plus twice its
-     * slowest earlier startup. */
+    /* A restarted process has failed to start if it is still unhealthy after START_TIMEOUT_MS + 2 *
+     * its slowest startup so far. */
     START_TIMEOUT_MS = 30000,
-    /* service_registration_is_check_failing ignores failed probes during startup, for this time
-     * plus twice the slowest earlier startup. */
+    /* A starting process is expected to fail its probes. service_registration_is_check_failing
+     * therefore returns false for START_MARGIN_MS + 2 * the slowest startup so far. */
     START_MARGIN_MS = 1000,
 };
 
@@ -28,8 +28,8 @@ struct service_registration {
     struct health_check look;
     struct loop_timer timer;
     int failures;
-    /* begun_ms is when the process was started; it is reset to 0 once the process is healthy or its
-     * startup has timed out. */
+    /* begun_ms is the time at which the process was started, or 0 once it is healthy or its startup
+     * has timed out. slowest_ms is the duration of its slowest startup so far. */
     int64_t begun_ms, slowest_ms;
     bool passed;         /* the check has passed at least once */
     served_ready *ready; /* NULL if no caller is waiting for readiness */

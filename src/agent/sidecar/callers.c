@@ -27,8 +27,8 @@ static void count_call(struct relay *r, const char *result, const char *what)
         due = full ? due : now + REPORT_NEW_MS;
     }
     c->seen_ms = now;
-    /* Count only calls that the rules deny. Each change of a count is reported to the cluster, so
-     * counting allowed calls would turn normal traffic into constant writes. */
+    /* Count only the calls that the rules deny. Counts are written to the cluster when they change,
+     * so counting allowed calls would cause constant writes under normal traffic. */
     c->count += result != allowed;
     if ((!known || result != allowed) && (!r->report_ms || due < r->report_ms))
         r->report_ms = due;
@@ -44,8 +44,8 @@ static void parse_log_line(struct relay *r, struct span line)
     if (span_starts(line, SPAN("rbac_access_denied")))
         result = refused;
     else if (!span_is(method, "-") && !span_is(line, "via_upstream") && result == allowed)
-        /* Do not record an HTTP call as allowed unless the application answered it. It may have
-         * ended before Envoy authorized it. */
+        /* Skip an HTTP call that the application did not answer. It may have ended before Envoy
+         * checked the rules, so it does not prove that the caller is allowed. */
         return;
     if (!mesh_parse_spiffe_id(uri, &domain, &from))
         return;

@@ -25,8 +25,8 @@ enum {
     SILENCE_MS = 15000,
     RETRY_MS = 1000,          /* delay after all members have failed, plus up to as much jitter */
     CACHE_FALLBACK_MS = 3000, /* after this time a starting Envoy gets the cached configuration */
-    /* After this long on a cluster member that may have no leader, the relay looks again for a
-     * member that has one. */
+    /* If the relay is connected to a member that may have no leader, it looks for a better member
+     * after this time. */
     LEADERLESS_MS = 30000,
     GRPC_UNIMPLEMENTED = 12,
     MESSAGE_MAX = 64 << 20,
@@ -43,8 +43,8 @@ struct guest {
     bool broken;
 };
 
-/* One of the two HTTP/2 streams of a relayed xDS stream: the one from the local client or the one
- * to the cluster member. It is that stream's user data. */
+/* The relay joins two HTTP/2 streams: one from the local xDS client, and one to a cluster member.
+ * This struct holds the state of either one, and is that stream's user data. */
 struct side {
     struct link *link;
     struct h2_stream *stream;
@@ -139,9 +139,9 @@ static void handle_ack(struct link *l, const struct xds_request *q)
         r->sidecar->shared->until_s = r->credentials.until_s;
     } else if (xds_decode_response(buf_all(sent), &r->turn, &response) &&
                span_equal(response.nonce, q->nonce)) {
-        /* Cache the acknowledged response only if the client is Envoy (`admin` is set). The cache
-         * holds the resources of one stream, but a gRPC client opens several streams with different
-         * resources. */
+        /* The client has acknowledged this response. Cache it only if the client is Envoy (`admin`
+         * is set). The cache can describe only one stream, and a gRPC client opens several with
+         * different resources. */
         if (r->sidecar->admin)
             xds_relay_merge_into_cache(r, &response, &q->names);
         buf_reset(sent);
@@ -441,8 +441,8 @@ static void on_guest_ready(void *context, int fd, int ready)
     struct guest *g = context;
     uint8_t bytes[READ_BYTES];
     long n = (ready & LOOP_READ) ? tcp_read(fd, bytes, sizeof(bytes)) : TCP_AGAIN;
-    /* Refill the HTTP/2 allowance for stream resets at each read instead of once a second, so that
-     * the local client is not rate-limited. */
+    /* The HTTP/2 code limits stream resets per second, and h2_second starts a new second. Calling
+     * it at every read lifts that limit for the local client. */
     h2_second(g->h2);
     if (n != TCP_AGAIN && (n <= 0 || h2_feed(g->h2, span_of(bytes, (size_t)n)) != ERR_OK))
         g->broken = true;

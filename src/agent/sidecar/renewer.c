@@ -65,8 +65,8 @@ static int request_member(struct cert_renewer *k, bool as_service, const char *p
         k->asking.key = k->key_file;
         k->asking.token = "";
     }
-    /* Do not print errors if the outage has already been reported (`away`). Nor print them on a
-     * reused connection, which the member may simply have closed. */
+    /* Suppress error messages if the outage was already reported (`away`). Suppress them on a
+     * reused connection too, where an error may only mean that the member has closed it. */
     cli_mute_errors(k->away || k->client);
     if (!k->client)
         k->client = client_open(&k->asking);
@@ -99,8 +99,9 @@ static int request_any_member(struct cert_renewer *k, bool as_service, const cha
         jsonr_write(body, &text);
     json_decref(body);
     snprintf(k->why, sizeof(k->why), "no member answers");
-    /* While the whole cluster is unreachable, tries only one member per call, because the caller
-     * must keep supervising its child processes. */
+    /* Normally every member is tried. During a known outage with a still valid certificate, only
+     * one is tried per call, so that the caller is not kept from supervising its child
+     * processes. */
     for (size_t tries =
              k->away && cert_renewer_has_valid_cert(k) ? 1 : k->n_members + (k->client != NULL);
          tries && status == EXIT_UNREACHABLE; tries--) {
@@ -169,9 +170,12 @@ static int request_certificate(struct cert_renewer *k, bool as_service, const ch
     return request_any_member(k, as_service, "/v1/mesh/certificate", body, answer);
 }
 
-/* Renews the certificate, signing the request with the old key as proof of identity. A server may
- * require a TLS client certificate, or reject the old one as revoked, so the request is tried both
- * with and without presenting it. */
+/* Renews the certificate, and proves the service's identity by signing the request with the old
+ * key.
+ *
+ * The request is first sent with the old certificate as the TLS client certificate, if it is still
+ * valid, because a server may require one. If that connection fails, it is sent without, because
+ * the certificate may have been revoked. */
 static int renew_with_old_cert(struct cert_renewer *k, json_t **answer)
 {
     struct buf signature;
@@ -242,7 +246,8 @@ int cert_renewer_renew_cert(struct cert_renewer *k)
     return status;
 }
 
-/* Polls for new roots and revocation lists. Each step of a CA rotation triggers a renewal. */
+/* Polls for new root certificates and revocation lists. If a CA rotation has reached its next step,
+ * the service's certificate is renewed. */
 static void poll_trust(struct cert_renewer *k)
 {
     json_t *answer;

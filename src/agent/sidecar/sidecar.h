@@ -35,8 +35,8 @@ struct tls_credentials {
     struct span chain, key, roots, crl;
     /* Incremented at each update; the symlink "now" points to the folder "now.GENERATION". */
     int64_t generation;
-    /* version: the CA's version when the root certificates were fetched. epoch: the CA's rotation
-     * step when the certificate was issued. */
+    /* `version` is the version of the CA's state from which `roots` was fetched. `epoch` is the
+     * step of CA rotation in which the certificate was issued. */
     int64_t version, epoch;
     int64_t from_s, until_s;
     struct span uri;
@@ -109,7 +109,8 @@ struct sidecar {
     struct arena *arena;
     struct cert_renewer keeper;
     struct sidecar_shared *shared;
-    /* id names the instance; the other strings are socket addresses. */
+    /* `id` is the service instance's ID. The others are the addresses of the application, of
+     * Envoy's inbound and outbound (`proxy`) listeners, and of Envoy's admin API. */
     const char *id, *app, *inbound, *proxy, *admin;
     int mesh_port;
     uint64_t bootstrap_hash;
@@ -159,7 +160,8 @@ struct relay {
     /* Unix time at which Envoy's configuration was last known to be up to date. */
     int64_t current_s;
     int64_t rejected;
-    /* For each xDS resource type, one response with all resources that Envoy has acknowledged. */
+    /* For each xDS resource type, all resources that Envoy has acknowledged, encoded as one xDS
+     * response. */
     struct buf cache[XDS_SERVED];
     int64_t save_ms; /* when to save the cache; 0 if the file is up to date */
     struct buf log;  /* The incomplete last line read from Envoy's access log. */

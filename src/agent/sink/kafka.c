@@ -17,7 +17,8 @@ struct position_search {
     bool reached, foreign;
 };
 
-/* Handles a record of the position topic. A record that holds a feed position has the key
+/* Called for each record that is read from the position topic, where the sink stores its feed
+ * position. The topic also has barrier records (see read_position). A position record has the key
  * "position:" followed by the sink's name. */
 static void on_position_record(void *context, const struct kafka_record *record)
 {
@@ -30,8 +31,9 @@ static void on_position_record(void *context, const struct kafka_record *record)
     s->reached = s->reached || span_equal(value, s->barrier);
 }
 
-/* Reads the whole position topic if its tail had no feed position. That can happen to an idle sink,
- * because each comparison with the cluster appends a marker record. */
+/* Reads the whole position topic if its last records contained no feed position. That can happen
+ * when the sink is idle: it writes no new position, but each comparison with the cluster appends a
+ * barrier record. */
 static bool search_whole_topic(struct target *t, struct position_search *s)
 {
     return t->position[0] ||
@@ -45,9 +47,9 @@ static bool may_use_topic(struct target *t, const struct position_search *s)
                           "the topic belongs to another sink; overwrite takes it over");
 }
 
-/* Checks that no other sink or cluster owns the topic. This comes before Kafka transactions are
- * initialized, because that would lock out the current owner's producer. The feed position read
- * here may be stale. */
+/* Checks that the topic does not belong to another sink or cluster. This must happen before we
+ * initialize Kafka transactions, which would lock out the owner's producer. Without a transaction,
+ * the feed position that is read here may be stale. */
 static bool check_owner(struct target *t)
 {
     struct position_search s = { .target = t };
@@ -78,8 +80,9 @@ static bool read_position(struct target *t)
     return search_whole_topic(t, &s) && may_use_topic(t, &s);
 }
 
-/* Detects that the topic was recreated, which lowers its end offset. Also turns off comparisons
- * with the cluster once retention has removed records, because those would look like lost data. */
+/* Checks the data topic's offsets. If the end offset has gone down, the topic was recreated. If the
+ * first offset is above 0, retention has removed records. They would look like lost data, so the
+ * topic is no longer compared with the cluster. Neither is a very large topic. */
 static bool check_kafka(struct target *t)
 {
     int64_t first, end;
@@ -157,9 +160,11 @@ static void on_data_record(void *context, const struct kafka_record *record)
     e->written_ms = record->written_ms;
 }
 
-/* Reads all records of the data topic into t->content. Unless the target is read-only, it first
- * calls read_position, which runs a Kafka transaction. That transaction cannot begin until the
- * sink's previous write is visible in all partitions, so the list includes that write. */
+/* Reads all records of the data topic into t->content.
+ *
+ * The list must include the sink's previous write, which may not be visible in all partitions yet.
+ * A new Kafka transaction cannot begin until it is, so this function first calls read_position,
+ * which runs one. A read-only target skips that step. */
 static bool list_kafka(struct target *t)
 {
     char expected[POSITION_MAX];

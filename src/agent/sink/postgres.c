@@ -96,8 +96,8 @@ static void on_tables_row(void *context, const struct span *columns, size_t n)
     t->tables = tables;
 }
 
-/* Finds out which tables exist, and whether they were recreated or emptied. TRUNCATE is detected
- * because it gives the table a new file. */
+/* Finds out which tables exist, and whether they were recreated or truncated. A recreated table has
+ * a new OID, and a truncated one has a new file (pg_relation_filenode). */
 static bool inspect_tables(struct target *t)
 {
     struct postgres_query q = {
@@ -156,8 +156,8 @@ static bool open_postgres(struct target *t)
     if (!try_tables(t))
         return t->fault.refused &&
                sink_set_error(&t->fault, true, "the tables cannot hold the data: %s", t->fault.why);
-    /* Reads the feed position with an upsert, which waits for any transaction of a previous sink
-     * process that is still committing. */
+    /* Read the feed position with an upsert instead of a SELECT. The upsert locks the row, so it
+     * waits if a previous sink process is still committing a new position. */
     return read_position(t,
                          "INSERT INTO confman_sink (name, position) VALUES ($1::text, '') "
                          "ON CONFLICT (name) DO UPDATE SET name = excluded.name RETURNING position",
@@ -207,8 +207,8 @@ static bool list_rows(struct target *t, const char *sql)
 }
 
 #define TAG "version, (extract(epoch FROM updated_at::timestamptz) * 1000)::bigint"
-/* An SQL expression that formats the array column target_users with each element in quotes, which
- * is how the sink writes it. */
+/* An SQL expression that returns the array column target_users as text, with every element quoted:
+ * {"a","b"}. The sink writes it in this form, so the two can be compared. */
 #define USERS                                                                                      \
     "CASE WHEN target_users IS NOT NULL THEN '{' || array_to_string(ARRAY(SELECT '\"' || "         \
     "replace(replace(u, chr(92), repeat(chr(92), 2)), '\"', chr(92) || '\"') || '\"' "             \

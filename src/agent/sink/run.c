@@ -60,12 +60,12 @@ enum {
 
 enum stage { CLOSED, REPAIRS, SNAPSHOT_BEGINS, SNAPSHOT_COPIES, SNAPSHOT_DELETES, FOLLOWS };
 
-/* Who wrote the feed position found at the target, ordered from least to most closely related to
- * this sink. */
+/* Says who wrote the feed position that the target stores. OTHER_SCOPE is a sink of this cluster
+ * with other settings. The code compares these values with < and >=, so their order matters. */
 enum origin { NO_POSITION, OTHER_CLUSTER, OTHER_SCOPE, THIS_SINK };
 
-/* Stored in the sink's status key in place of a feed position, while the target's data comes from
- * an earlier cluster that had the same cluster ID. */
+/* The sink's status key holds this text instead of a feed position if the target was filled by an
+ * earlier cluster with the same cluster ID; see is_from_earlier_cluster. */
 #define POSITION_DISOWNED "disowned"
 
 struct runner {
@@ -90,8 +90,8 @@ struct runner {
     struct buf from; /* Page token for the next page of a snapshot or TTL refresh. */
     /* The target's next entry to examine. A snapshot deletes it if the cluster lacks it. */
     struct sink_entry *orphan;
-    /* permitted: reading changes from the server has succeeded. started: the sink has written to
-     * the target or caught up with it. */
+    /* `permitted` is set once the server has allowed the sink to read changes. `started` is set
+     * once the sink has written to the target or found it up to date. */
     bool permitted, started;
     bool resync, waiting, unsaved, unreported;
     int64_t stop_ms, saved_ms, reported_ms, failing_ms, delay_ms;
@@ -207,8 +207,8 @@ static int run_target_op(struct runner *r, target_op *op)
 
 /* ---- positions and reports ---- */
 
-/* Parses a feed position and returns who wrote it. Sets r->cursor to the position's cursor, or to
- * revision 0 if the position does not point into this cluster's history. */
+/* Parses a feed position into r->cursor and r->written, and returns who wrote it. If the position
+ * is invalid or comes from another cluster, the cursor is set to revision 0. */
 static enum origin position_read(struct runner *r, const char *text)
 {
     struct span position = span_of(text, strcspn(text, "+"));
@@ -675,8 +675,8 @@ static int delete_orphans(struct runner *r)
 
 /* ---- comparing the target with the cluster ---- */
 
-/* True if it is time to compare the target with the cluster. An interrupted repair is always
- * completed, even if its writes have made the target too large for regular comparisons. */
+/* True if it is time to compare the target with the cluster. A target that is marked `incomparable`
+ * is compared only to finish an interrupted repair, whose own writes may have made it too large. */
 static bool comparison_due(const struct runner *r)
 {
     return r->ops->list && (!r->target.incomparable || r->session.report.repairing) &&
@@ -916,8 +916,8 @@ static void target_failed(struct runner *r)
     if (!r->reported_ms)
         report(r, true);
     close_target(r);
-    /* Release the lease after failing for YIELD_MS, unless the target has asked for a pause. A
-     * standby process that took over would not know about the pause. */
+    /* After YIELD_MS of failures, release the lease so that a standby process can take over. Keep
+     * it if the target has asked for a pause, because the standby would not know to wait. */
     if (!r->failing_ms || r->target.retry_after_ms) {
         r->failing_ms = loop_lasting_ms();
     } else if (loop_lasting_ms() - r->failing_ms > YIELD_MS) {

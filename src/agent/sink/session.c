@@ -64,15 +64,16 @@ static bool ensure_connected(struct sink_session *s)
     return s->client != NULL;
 }
 
-/* Returns status. After a failure it drops the connection, so that the next call logs in again and
- * tries another member first. */
+/* Called after each request to the cluster; returns `status` unchanged. After a failure it closes
+ * the connection and moves the first endpoint to the end of the list. The next request then logs in
+ * again, at another member. */
 static int finish_call(struct sink_session *s, int status)
 {
     if (status == EXIT_DONE || status == SESSION_COMPACTED || !s->client)
         return status;
     if (strcmp(s->endpoints, CLIENT_PARENT) == 0) {
-        /* This sink is a child process of a cluster member. If that member does not respond, the
-         * sink exits: the member has either exited or will restart it. */
+        /* This sink is a child process of a cluster member. Exit if that member does not respond.
+         * Either the member has exited too, or it will start the sink again. */
         if (!client_answered(s->client))
             _exit(EXIT_UNREACHABLE);
         return status;
@@ -184,11 +185,10 @@ static void load_report(struct sink_session *s, struct span text)
         for (size_t i = 0; i < NUMBERS; i++)
             *number_at(&s->report, i) = jsonr_get_integer(report, numbers[i].name);
     }
-    /* For a webhook sink, keep the feed position of the stored status report if it starts with
-     * another cluster's ID, because that is the only sign that this cluster was restored from a
-     * backup. If the sink had sent nothing yet, the report has no position, so keep its cluster ID
-     * (`prefix`) instead. Do this even if the webhook's URL has changed, because the new URL may
-     * lead to the same receiver. */
+    /* A stored position with another cluster's ID means that this cluster was restored from a
+     * backup. A webhook sink has no other way to detect that, so keep the position. Keep it even if
+     * the URL has changed, because the new URL may lead to the same receiver. If nothing was sent
+     * yet, there is no position, and `prefix` supplies the cluster ID. */
     const char *origin = position[0] ? position : prefix;
     if (s->settings->type == SINK_WEBHOOK && strchr(origin, ':') &&
         !span_starts(span_text(origin), span_text(position_prefix(s))))

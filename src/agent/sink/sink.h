@@ -40,8 +40,8 @@ struct target {
     /* This cluster's ID and a colon, with which all of its feed positions start. */
     char cluster[CLUSTER_TEXT_MAX];
     bool read_only; /* for `sink verify`: the open and list operations change nothing */
-    /* The target is not compared with the cluster, because listing its content would cost too much
-     * or would not reveal lost data. */
+    /* True if the target must not be compared with the cluster, because listing its content would
+     * cost too much or could not show whether data was lost. */
     bool incomparable;
     /* The target must be compared with the cluster at once. Either the connection is new, or the
      * check operation found that a table or topic was recreated or emptied. */
@@ -51,16 +51,21 @@ struct target {
     /* Set if the target rejected a batch as too large, and the batch size limit has been lowered.
      * The write can be retried with fewer changes. */
     bool shrunk;
-    /* PostgreSQL only. has_configs, has_flags: which tables exist. definitions: feature_flags has
-     * the column "definition". verbatim: that column stores its text unchanged. tables: a hash of
-     * the tables' IDs and files. */
+    /* For PostgreSQL only. `has_configs` and `has_flags` say which tables exist. `definitions` is
+     * true if the table feature_flags has the column "definition", and `verbatim` if that column
+     * returns text exactly as written. `tables` is a hash of the tables' OIDs and files, which
+     * changes when one is recreated or truncated. */
     bool has_configs, has_flags, definitions, verbatim;
     uint64_t tables;
-    int64_t offsets; /* Kafka: the data topic has at least this many offsets */
+    /* For Kafka: a lower bound on the data topic's end offset. A smaller one means that the topic
+     * was recreated. */
+    int64_t offsets;
     /* Webhook only. `batch_bytes` is the current limit on a batch's size. `refused_bytes` is the
      * smallest size that the receiver has rejected with 413. */
     size_t batch_bytes, refused_bytes;
-    int64_t asked_ms;        /* when Redis's sentinels or a webhook's position were last queried */
+    /* When the sink last asked Redis's sentinels for the primary, or a webhook for its feed
+     * position. */
+    int64_t asked_ms;
     struct sink_batch batch; /* The input of the write and refresh operations. */
     /* The target's configs and flags, as returned by the list operation. */
     struct sink_entries content;
@@ -105,12 +110,12 @@ bool sink_target_read_password(struct target *t);
 /* True if e, an entry read from the target, has the change's version and value. e may be NULL. */
 bool sink_entry_is_up_to_date(struct target *t, const struct sink_entry *e,
                               const struct feed_change *c);
-/* True if the target's entry `e` was written by a sink from the change `c`. The version numbers
- * must match, and so must either the timestamps or the values. One of those two is enough, because
- * a user may have edited the value, or an SQL trigger may have changed the timestamp. */
+/* True if a sink wrote the target's entry `e` from the change `c`. The versions must be equal, and
+ * so must the timestamp or the value. Requiring both would be too strict: a user may have edited
+ * the value, or an SQL trigger may have changed the timestamp. */
 bool sink_entry_was_written_from_change(struct target *t, const struct sink_entry *e,
                                         const struct feed_change *c);
-/* True if the listed entry is present, and is selected by the sink's settings. */
+/* True if the entry exists at the target, and is one that this sink's settings tell it to copy. */
 bool sink_entry_is_in_scope(const struct target *t, const struct sink_entry *e);
 /* Returns the first entry, starting at e, that is present and selected by the sink's settings, or
  * NULL. */
@@ -118,7 +123,8 @@ struct sink_entry *sink_next_in_scope(const struct target *t, struct sink_entry 
 /* Returns the target's first entry that the sink's settings select and that is not marked as
  * verified, or NULL. */
 const struct sink_entry *sink_first_unverified_entry(const struct target *t);
-/* Adds a message that was read from Redis or Kafka to t->content. c names its config or flag. */
+/* Adds an entry to t->content for a message that was read back from Redis or Kafka. `c` identifies
+ * the config or flag that the message is about. */
 struct sink_entry *sink_add_entry_from_message(struct target *t, struct feed_change *c,
                                                struct span message);
 uint64_t sink_hash_change(struct target *t, const struct feed_change *c);
@@ -150,7 +156,8 @@ struct sink_report {
      * were last compared. */
     int64_t extra;
     int64_t repairing; /* 1 from the first write of a repair until it is complete */
-    int64_t unchecked; /* 1 if the target is not checked periodically */
+    /* 1 if the sink cannot or does not check the target periodically for lost data. */
+    int64_t unchecked;
 };
 
 struct sink_session {

@@ -52,8 +52,9 @@ static size_t message_bytes(struct target *t, const struct feed_change *c)
     return bytes;
 }
 
-/* Fills a request with whole transactions up to the batch size. A larger transaction is sent alone,
- * and is split only if the receiver has refused a request of its size. */
+/* Returns how many changes of the batch go into the next request: as many whole transactions as fit
+ * into t->batch_bytes. A transaction that exceeds this limit is sent alone. It is split only if the
+ * receiver has already rejected a request of that size. */
 static size_t fit_webhook(struct target *t)
 {
     const struct sink_batch *b = &t->batch;
@@ -193,9 +194,8 @@ static bool write_webhook(struct target *t)
         sink_encode_message(&batch->changes[i], &b);
     }
     buf_put(&b, "]}", 3);
-    /* Postpone the next query of the receiver's feed position. This write checks the position
-     * anyway, because the receiver compares the request's "previous" field with the position that
-     * it has stored. */
+    /* This write counts as a check of the receiver's feed position, so the next query can wait. The
+     * receiver compares the request's "previous" field with the position that it has stored. */
     t->asked_ms = loop_lasting_ms();
     bool good = post(t, (const char *)b.data, &answer);
     buf_close(&b);
