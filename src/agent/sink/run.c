@@ -39,7 +39,7 @@ enum {
     REPORT_MS = 1000,
     /* Interval for checking that the target still stores the expected feed position. */
     CHECK_MS = 1000,
-    /* The pause after a check or a comparison is at least this multiple of its duration. */
+    /* After a check or a comparison, the sink pauses for at least this many times its duration. */
     CHECK_PAUSE_FACTOR = 20,
     COMPARE_PAUSE_FACTOR = 100,
     /* Maximum number of retries of one write when the target keeps asking for a pause. */
@@ -86,9 +86,9 @@ struct runner {
     struct arena ahead_arena;
     bool has_ahead, reads_ahead;
     struct feed_cursor cursor;
-    int64_t written; /* changes of a split transaction that are written beyond the cursor */
+    int64_t written; /* changes already written of the transaction that follows the cursor */
     struct buf from; /* Page token for the next page of a snapshot or TTL refresh. */
-    /* The target's next entry to examine. A snapshot deletes it if the cluster lacks it. */
+    /* The next entry of the target that a snapshot deletes unless the cluster has it too. */
     struct sink_entry *orphan;
     /* `permitted` is set once the server has allowed the sink to read changes. `started` is set
      * once the sink has written to the target or found it up to date. */
@@ -99,8 +99,8 @@ struct runner {
     /* Set while the target is compared with the cluster again to confirm a repair. That comparison
      * writes nothing. */
     bool confirming;
-    /* `unconfirmed`: some writes have not been read back, and an SQL trigger may have altered them.
-     * `finishing`: --until-caught-up has written all changes, and exits once they are confirmed. */
+    /* `unconfirmed`: some writes have yet to be read back, to see if an SQL trigger altered them.
+     * `finishing`: a sink with --until-caught-up has only that left to do before it exits. */
     bool unconfirmed, finishing;
     /* The error message if the target still differed from the cluster after a repair. */
     char unrepaired[SINK_WHY_MAX];
@@ -314,8 +314,8 @@ static int write_batch(struct runner *r, enum sink_phase phase, const struct fee
     return EXIT_DONE;
 }
 
-/* Records that the first n changes of a page are written; the page must have more than n. The
- * cursor moves to the last complete revision, and r->written counts the changes after it. */
+/* Advances past the first n changes of a page; changes[n] must exist. The cursor moves to the last
+ * fully written revision, and r->written counts the changes written from the next one. */
 static void advance_within_page(struct runner *r, const struct feed_change *changes, size_t n)
 {
     size_t whole = n;
@@ -390,10 +390,10 @@ static int fail_permanently(struct runner *r, const char *why)
     return TARGET_FAILED;
 }
 
-/* True if the target was filled by an earlier cluster with the same ID, as happens when a cluster
- * is recreated with the same members. The new cluster has no record of the sink and has not reached
- * the revision stored at the target. The finding is saved in the sink's status key, because the new
- * cluster will eventually reach that revision. */
+/* True if the target was filled by an earlier cluster with the same ID (one that was recreated with
+ * the same members). The sign is that this cluster has no record of the sink, and its revision is
+ * below the one stored at the target. That sign disappears as the revision grows, so the result is
+ * saved in the sink's status key. */
 static bool is_from_earlier_cluster(struct runner *r)
 {
     char *recorded = r->session.report.position;
@@ -527,10 +527,10 @@ static int mark_deleted(struct runner *r, const struct feed_cursor *position)
     return EXIT_DONE;
 }
 
-/* Fails if a snapshot would replace or delete data that this sink did not write. The target's feed
- * position normally shows who wrote the data. If it is lost or the sink's settings have changed, an
- * entry counts as the sink's own if it matches the cluster's data, either now or at the last known
- * position. */
+/* Fails if a snapshot would overwrite or delete data that this sink did not write. The feed
+ * position at the target normally shows who wrote the data, unless it is lost or the sink's
+ * settings have changed. In that case an entry counts as the sink's own if it equals the cluster's
+ * data, either the current data or that at the last known position. */
 static int check_ownership(struct runner *r)
 {
     struct target *t = &r->target;
@@ -581,9 +581,9 @@ static int start_copying(struct runner *r)
     return write_batch(r, PHASE_SNAPSHOT_BEGIN, NULL, 0);
 }
 
-/* Starts a snapshot (a full copy) of the cluster's data. A new webhook sink skips an empty snapshot
- * if the receiver stores no feed position. The sink cannot tell whether such a receiver holds
- * another cluster's data, and an empty snapshot would delete all of that data. */
+/* Starts a snapshot (a full copy) of the cluster's data. If a webhook receiver stores no feed
+ * position, a new sink cannot tell whether it holds another cluster's data. An empty snapshot would
+ * make the receiver delete all of that data, so the sink does not send one. */
 static int begin_snapshot(struct runner *r)
 {
     struct target *t = &r->target;
@@ -624,7 +624,7 @@ static int copy_page(struct runner *r)
         if (r->resync || !sink_entry_is_up_to_date(&r->target, e, c))
             page.changes[n++] = *c;
         if (e)
-            e->present = false; /* only entries that the cluster lacks keep this flag */
+            e->present = false; /* entries left `present` are deleted later */
     }
     if (!page.more) {
         r->stage = SNAPSHOT_DELETES;
@@ -715,10 +715,10 @@ static int repair_page(struct runner *r, struct feed_page *page, bool *repaired)
     return status;
 }
 
-/* Rewrites missing or wrong entries with the cluster's values at the cursor's revision, so that
- * later changes still arrive one by one. The feed position does not change, so an interrupted
- * repair is simply repeated. Entries that only the target has may belong to another writer; they
- * are counted, not deleted. */
+/* Rewrites the entries that are missing or wrong at the target. It uses the values at the cursor's
+ * revision, not the newest, so that the target still gets each later change in turn. The feed
+ * position stays the same, so an interrupted repair can simply be repeated. Entries that only the
+ * target has are counted but not deleted, because another application may own them. */
 static int repair(struct runner *r)
 {
     struct feed_page page = { .more = true };
@@ -812,7 +812,7 @@ static int write_changes(struct runner *r, struct feed_page page, bool save_now)
     return EXIT_DONE;
 }
 
-/* Ends --until-caught-up, after a comparison if the target may have altered the written values. */
+/* Ends a sink with --until-caught-up. If writes may have been altered, it compares them first. */
 static int finish(struct runner *r)
 {
     r->finishing = true;
