@@ -16,11 +16,14 @@ enum {
     RECORD_BYTES = 10, /* type, class, TTL, length */
     OPT_BYTES = 11,    /* an OPT record without options */
     OPTION_BYTES = 4,  /* code, length */
-    OPTION_SUBNET = 8, /* RFC 7871 6 */
+    /* An EDNS option that marks the queries that confman forwards, so that a forwarding loop is
+     * detected. It has no data, and its code is in the range for local use (RFC 6891 9). */
+    OPTION_SUBNET = 8,
     /* Marks a query that we have forwarded. The option has no data, and its code is from the range
      * for local use (RFC 6891 9). */
     OPTION_FORWARDED = 65301,
-    SUBNET_BYTES = 4,            /* family, source and scope */
+    /* The UDP payload size that we advertise with EDNS. It is larger than any query. */
+    SUBNET_BYTES = 4,
     ADVERTISED_UDP_BYTES = 1232, /* UDP payload size that we advertise; no query is this long */
 };
 
@@ -43,8 +46,9 @@ static void put32(uint8_t *p, uint32_t v)
 
 /* ---- queries ---- */
 
-/* Returns the length of the name at the start of s, including the root, or 0 if it is malformed or
- * compressed. The question's name is the first in a message, so a pointer would have no target. */
+/* Returns the length of the name at the start of s, including its final zero byte, or 0 if it is
+ * malformed or compressed. This is used for the question, whose name cannot be compressed because
+ * no earlier name exists to point to. */
 static size_t name_length(struct span s)
 {
     size_t at = 0;
@@ -77,9 +81,9 @@ static size_t skip_name(struct span s)
     return 0;
 }
 
-/* True if the client subnet option is well-formed; otherwise the response is FORMERR (RFC 7871
- * 7.2.1). A source prefix of 0 is accepted with any address family. It means that the client wants
- * no subnet to be used (7.1.2). */
+/* True if the EDNS Client Subnet option is well-formed. A query with a malformed one gets FORMERR
+ * (RFC 7871 7.2.1). A prefix length of 0 asks the server not to use the client's subnet (7.1.2), so
+ * the address family is not checked in that case. */
 static bool subnet_is_good(struct span s)
 {
     if (s.len < SUBNET_BYTES)
@@ -431,8 +435,9 @@ size_t dns_write_query(const struct dns_question *q, struct span name, uint8_t o
     return (size_t)(p - out) + OPT_BYTES + OPTION_BYTES;
 }
 
-/* Decompresses the name at `at` into out, in lower case. Returns its length, or 0 if it is
- * malformed. Each pointer must lead further back than the last, so the loop ends. */
+/* Decompresses the name at offset `at` into out, in lower case. Returns its length, or 0 if it is
+ * malformed. To rule out loops, each compression pointer must point to a lower offset than the
+ * previous one. */
 static size_t expand_name(struct span m, size_t at, uint8_t out[DNS_NAME_MAX])
 {
     size_t len = 0, before = at;
@@ -498,8 +503,8 @@ static bool records_are_good(struct span m)
                 return false;
             if (r.type == DNS_CNAME && !expand_name(span_of(m.data, r.end), r.data_at, name))
                 return false;
-            /* Reject a misplaced OPT record, or one with an extended response code, which is stored
-             * in the first byte of its TTL. */
+            /* Reject an OPT record outside the additional section. Also reject one that reports an
+             * error through the extended response code, which is the first byte of its TTL. */
             if (r.type == DNS_OPT && (s != DNS_ADDITIONALS || r.ttl_s >> 24))
                 return false;
         }

@@ -57,8 +57,8 @@ struct dns_question {
     struct span name;  /* in wire format as received; empty if unreadable */
     bool edns, dnssec; /* dnssec is the DO bit; we never send signatures */
     size_t offered;    /* maximum UDP response size that the client accepts */
-    /* Recursion is desired (RD bit); false for a query that confman itself forwarded, to prevent
-     * loops. */
+    /* True if the client asks for recursion (the RD bit). It is forced to false if confman itself
+     * forwarded this query, to prevent a loop. */
     bool recursive;
     struct span subnet; /* the validated client subnet option, echoed in the response */
 };
@@ -66,9 +66,9 @@ struct dns_question {
 /* Parses a query; *out points into the message. Returns false if it must be dropped unanswered. */
 bool dns_parse_query(struct span message, struct dns_question *out);
 
-/* Gets the address in the query's client subnet option. An IPv4 address is mapped to
- * ::ffff:a.b.c.d, and the number of prefix bits that this adds is returned too. Returns false if
- * there is no such option, or its prefix length is 0. */
+/* Gets the address from the query's EDNS Client Subnet option, as an IPv6 address. An IPv4 address
+ * becomes ::ffff:a.b.c.d; *mapped_prefix_bits is then 96, and otherwise 0. Returns false if the
+ * option is missing or its prefix length is 0. */
 bool dns_get_client_subnet(const struct dns_question *q, uint8_t address[16],
                            unsigned *mapped_prefix_bits);
 
@@ -107,8 +107,9 @@ struct dns_answer {
     uint32_t ttl_s; /* TTL for the records written next */
 };
 
-/* A possibly compressed name: some labels, followed by a pointer to offset `rest` in the message
- * (RFC 1035 4.1.4), or by the root if rest is 0. */
+/* A name as it is written to a message. `labels` holds its first labels. If `rest` is 0, the name
+ * ends there. Otherwise `rest` is the offset in the message at which the name continues (a
+ * compression pointer, RFC 1035 4.1.4). */
 struct dns_ref {
     struct span labels;
     size_t rest;
@@ -179,8 +180,9 @@ enum dns_reply dns_check_reply(struct span query, struct span reply);
 /* Copies as many records as fit from a recursor's valid reply into an empty response to the same
  * question. Returns the reply's response code. */
 enum dns_code dns_copy_reply(struct dns_answer *a, struct span reply);
-/* Appends the CNAME chain from a recursor's valid reply, and at most `limit` (0 for all) of the
- * addresses that it leads to. The chain starts at the reply's question name, which is at offset
- * name_at in the response. */
+/* Copies records from a recursor's reply, which must already be validated, to our response: the
+ * chain of CNAMEs, and up to `limit` of the addresses at its end (0 means all). The chain starts at
+ * the name that the recursor was asked for. `name_at` is the offset of that name in our
+ * response. */
 void dns_copy_addresses_from_recursor_reply(struct dns_answer *a, struct span reply, size_t name_at,
                                             uint32_t limit);

@@ -92,7 +92,8 @@ static inline void dns_format_rdata(struct dns_text *t, struct span m, unsigned 
         dns_text_append(t, "%u %u %u ", dns_read_u16_at(m, at), dns_read_u16_at(m, at + 2),
                         dns_read_u16_at(m, at + 4));
         for (size_t i = at + 6; m.data[i]; i += 1u + m.data[i])
-            CHECK(m.data[i] < 64); /* RFC 2782: not compressed */
+            /* RFC 2782 forbids compressing an SRV target. */
+            CHECK(m.data[i] < 64);
         CHECK(dns_format_name(t, m, at + 6) == at + len);
         break;
     case DNS_SOA:

@@ -23,14 +23,14 @@ bool docfile_fail(struct docfile_reader *r, const uint8_t *at, const char *forma
     return false;
 }
 
-/* True if parsing and printing the number could change its text: it has an exponent, its fraction
- * ends with a zero, or a double cannot hold it. */
+/* True if the number might not survive being parsed as a double and printed again. Examples are
+ * 1e3, 1.50, -0 and numbers with too many digits. */
 static bool is_fragile(struct span number)
 {
     if (memchr(number.data, 'e', number.len) || memchr(number.data, 'E', number.len))
         return true;
-    /* The number has no exponent here. That matters, because a huge exponent would overflow
-     * jdoc_decimal. */
+    /* Numbers with an exponent were handled above, so jdoc_decimal cannot overflow on a huge
+     * one. */
     struct jdoc_decimal d = jdoc_decimal(number);
     if (memchr(number.data, '.', number.len))
         return number.data[number.len - 1] == '0' || d.count > 17;
@@ -150,8 +150,9 @@ struct env_file {
     struct buf value;
 };
 
-/* Adds a variable of a .env file. The dotenv parser has escaped each literal "${" as "$${".
- * References to secrets are unescaped again, because an export writes them as quoted literals. */
+/* Adds a variable of a .env file. The dotenv parser has escaped each literal "${" as "$${". For
+ * "${secret:" that is undone here, because an export writes references to secrets as quoted
+ * literals, and they must be imported as references again. */
 static void add_variable(void *context, struct span name, struct span value)
 {
     struct env_file *f = context;
@@ -377,9 +378,8 @@ static enum err unwrap_configmap(struct docfile_reader *r)
         out->why = write_entries(r, true, &json);
     buf_u8(&json, '}');
     struct span text = arena_take(r->arena, &json);
-    /* Drop the warnings about numbers that were collected while parsing the whole file. They can
-     * only concern the ConfigMap's metadata, which is not imported, because its data has only
-     * strings. */
+    /* Drop the warnings about numbers from the first parse of the whole file. A ConfigMap's data
+     * holds only strings, so those numbers were in its metadata, which is not imported. */
     out->n_warnings = out->n_respelled = 0;
     return out->why ? ERR_BODY_NOT_JSON : parse(r, text, false);
 }

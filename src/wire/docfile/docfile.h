@@ -50,9 +50,9 @@ struct docfile {
 enum err docfile_read(struct span file, struct docfile_options options, struct arena *arena,
                       struct docfile *out) MUST_CHECK;
 
-/* Strips comments from a JSON file. Returns true if it has any; *json is then a copy in the arena,
- * with the comments replaced by spaces. *why receives the syntax error of that copy, or NULL if it
- * is valid JSON. */
+/* Returns true if the JSON file contains comments. In that case *json is a copy in the arena with
+ * the comments replaced by spaces, and *why is the syntax error in that copy, or NULL if there is
+ * none. */
 bool docfile_remove_comments(struct span file, struct arena *arena, struct span *json,
                              const char **why);
 

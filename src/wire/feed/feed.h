@@ -21,8 +21,12 @@ bool feed_sink_name_is_valid(struct span name);
 /* A position in the change history. */
 struct feed_cursor {
     int64_t revision;
-    int64_t part;  /* number of that revision's writes already read; 0 means all of them */
-    int64_t stamp; /* the revision's write time, to detect a restored store; 0 if unknown */
+    /* A transaction can be read in several pages. This is the number of writes of `revision` that
+     * have been read, or 0 if all have. */
+    int64_t part;
+    /* The time at which `revision` was written, or 0 if unknown. If the store has another time for
+     * that revision, it was restored from a backup. */
+    int64_t stamp;
 };
 /* Writes "revision.part.stamp". */
 void feed_cursor_format(const struct feed_cursor *c, struct buf *out);
@@ -45,7 +49,8 @@ struct feed_page {
     int64_t compacted;         /* revision up to which the history is compacted */
     int64_t skipped;           /* keys omitted because they are not valid config or flag names */
     bool more;                 /* the next page is available now */
-    bool moved;                /* the cursor advanced past writes other than sink status updates */
+    /* True if the cursor has passed any write, not counting the status reports of sinks. */
+    bool moved;
 };
 
 /* To write a page, call feed_write_change for each change and then feed_write_page_end. */

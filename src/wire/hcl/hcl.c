@@ -10,7 +10,9 @@ struct reader {
     json_t *places; /* receives the source offsets of names and objects; may be NULL */
     /* If not NULL, enables HCL's own string syntax; otherwise strings must follow JSON's. */
     struct arena *arena;
-    size_t unclosed_until; /* End offset of a line that is known to have an unclosed "${". */
+    /* The line that ends at this offset has an unclosed "${". Remembering that avoids searching the
+     * line again for each later "${". */
+    size_t unclosed_until;
 };
 
 enum { PLACE_KEY_BYTES = 300 };

@@ -21,7 +21,7 @@ json_t *hcl_parse_to_json(struct span text, char *why);
  * of every release must interpret them identically. */
 json_t *hcl_parse_with_source_offsets(struct span text, json_t *offsets, struct arena *arena,
                                       char *why);
-/* Returns an offset into the source text, somewhere on the line that defines the object's field
- * `name`. If `name` is "", uses the line of the object's opening brace. The offset does not count a
- * byte order mark, and is 0 if it is unknown. */
+/* Finds the source line that defines the field `name` of `object`, for an error message. If `name`
+ * is "", it finds the line of the object's opening brace. Returns an offset within that line, not
+ * counting a byte order mark, or 0 if the line is unknown. */
 size_t hcl_find_source_offset(const json_t *offsets, const json_t *object, const char *name);

@@ -15,9 +15,11 @@ struct http1_response {
 
 enum http1_progress { HTTP1_INCOMPLETE, HTTP1_COMPLETE, HTTP1_MALFORMED };
 
-/* Parses all bytes received so far. `ended` means that no more will arrive, and `head` that the
- * request was HEAD. Interim (1xx) responses are skipped. *out points into the buffer, which is
- * modified: header names are lowercased, and the chunks of a complete body are joined. */
+/* Parses an HTTP response from `in`, which holds all bytes received so far. Set `ended` if no more
+ * will arrive, and `head` if the request's method was HEAD. Interim (1xx) responses are skipped.
+ *
+ * *out points into `in`, which is modified in place: header names are lowercased, and the chunks of
+ * a complete body are joined. */
 enum http1_progress http1_read_response(struct buf *in, bool ended, bool head,
                                         struct http1_response *out);
 /* Returns the value of the first header with that (lower case) name, or an empty span. */

@@ -1,7 +1,9 @@
-/* JSON parsing that preserves the exact text of numbers. jansson turns 1.50 into 1.5 and rejects
- * integers beyond 64 bits. Any number that it would alter is read as a string with a marker
- * character in front, and written back as the original number. A real string that starts with the
- * marker gets a second marker as an escape. */
+/* Parses and writes JSON without changing the text of numbers. jansson would turn 1.50 into 1.5,
+ * and reject integers beyond 64 bits.
+ *
+ * Such a number is therefore held in memory as a string that starts with a marker character, and is
+ * written as the original number again. A real string that starts with the marker is escaped with a
+ * second marker. */
 #include <string.h>
 #include "base/check.h"
 #include "wire/json/json_int.h"

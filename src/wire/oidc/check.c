@@ -18,7 +18,8 @@ static bool list_contains(struct span list, struct span word)
     return false;
 }
 
-/* Compares the issuer, substituting the token's tenant for "{tenantid}" in the expected value. */
+/* True if the token's issuer equals `wanted`. For a multi-tenant provider, `wanted` may contain
+ * "{tenantid}", which stands for the tenant that the token names. */
 static bool is_issuer(const struct oidc_claims *c, struct span wanted)
 {
     static const struct span hole = { (const uint8_t *)"{tenantid}", 10 };
@@ -88,8 +89,8 @@ enum oidc_fault oidc_validate_claims(const struct oidc_claims *c,
     enum oidc_fault f = is_issuer(c, w->issuer) && c->event ? OIDC_KIND : check_common(c, w);
     if (f != OIDC_FINE)
         return f;
-    /* For a login that we started, the token must carry our nonce and be issued to us (OIDC Core
-     * 3.1.3.7). */
+    /* If confman started this login, the token must contain the nonce that confman sent. If it
+     * names an authorized party (azp), that must be one of our audiences (OIDC Core 3.1.3.7). */
     if (w->nonce.len && (!span_equal(c->nonce, w->nonce) ||
                          (c->party.len && !list_contains(w->audiences, c->party))))
         return OIDC_NONCE;
@@ -100,7 +101,7 @@ enum oidc_fault oidc_validate_logout_claims(const struct oidc_claims *c,
                                             const struct oidc_expected_claims *w)
 {
     struct oidc_claims ends = *c;
-    if (!ends.has_expiry && ends.issued_s) { /* older issuers send only "iat" */
+    if (!ends.has_expiry && ends.issued_s) { /* older providers omit "exp" */
         ends.has_expiry = true;
         ends.expires_s = ends.issued_s + LOGOUT_AGE_S;
     }

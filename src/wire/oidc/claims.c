@@ -205,7 +205,7 @@ enum err oidc_parse_claims(struct span json, struct span info, struct span user_
     struct sources s = { v, same ? more : NULL };
     extract_user(&s, user_claim, arena, out);
     match_rules(&s, rules, n_rules, arena, out);
-    /* Marks a security event token (RFC 8417). */
+    /* The claim "events" marks a security event token (RFC 8417), such as a logout token. */
     const json_t *events = json_object_get(v, "events");
     out->event = events != NULL;
     out->logout = json_is_object(json_object_get(events, LOGOUT_EVENT));

@@ -12,7 +12,7 @@ struct span oidc_copy_string_field(const json_t *object, const char *name, struc
  * *front. Returns false if the byte does not occur. */
 bool oidc_split_at_byte(struct span *rest, uint8_t separator, bool last, struct span *front);
 
-/* The text's length, at most `max`, as the int that %.*s needs. */
+/* Returns the text's length, limited to `max`, as an int for printf's "%.*s". */
 static inline int oidc_clamp_length(struct span text, size_t max)
 {
     return (int)(text.len < max ? text.len : max);

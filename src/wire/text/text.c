@@ -87,7 +87,8 @@ enum err text_normalize_file(struct span in, struct buf *room, struct span *out,
     enum err e = validate_utf8(out, why, line);
     if (e != ERR_OK || !needs_newline_conversion(*out))
         return e;
-    /* May convert in place, which is safe because the output never overtakes the input. */
+    /* *out may already point into `room`. Converting in place is safe, because the text can only
+     * get shorter. */
     room->len = 0;
     convert_newlines(*out, room);
     *out = buf_all(room);

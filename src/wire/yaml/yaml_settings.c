@@ -1,6 +1,7 @@
-/* Reads a settings file as a tree of untyped scalars with line numbers. Each scalar is stored in a
- * table. The document's structure is converted to JSON, in which every key and value is replaced by
- * its index in that table. */
+/* Parses a YAML settings file into a tree whose scalars are plain text with line numbers.
+ *
+ * The YAML reader produces JSON, which has no place for line numbers. So each scalar is saved in a
+ * table, and the JSON gets its index in that table in place of the key or value. */
 #include <stdio.h>
 #include "base/check.h"
 #include "base/format.h"
@@ -10,8 +11,9 @@
 
 struct settings {
     struct arena *arena;
-    struct buf scalars;            /* an array of struct yaml_scalar */
-    const struct yaml_item **tail; /* where the next entry of the file is linked */
+    struct buf scalars; /* an array of struct yaml_scalar */
+    /* The `next` pointer to which the file's next entry is appended. */
+    const struct yaml_item **tail;
 };
 
 static const char *write_index(void *context, const struct yaml_scalar *scalar, struct buf *out)
