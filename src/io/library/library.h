@@ -3,8 +3,9 @@
 #include <stdbool.h>
 #include <stddef.h>
 
-/* Given an X-macro list of function names, LIBRARY_POINTER generates the fields of a struct of
- * function pointers, and LIBRARY_NAME the matching strings for library_load. */
+/* Helpers for a library that is loaded at run time. Apply both to the same X-macro list of function
+ * names. LIBRARY_POINTER declares a struct field for each function, and LIBRARY_NAME yields the
+ * names that library_load looks up. */
 #define LIBRARY_POINTER(name) __typeof__(name) *(name);
 #define LIBRARY_NAME(name) #name,
 

@@ -70,8 +70,8 @@ static bool find_key(struct module *m)
            fail(m, n ? "several AES keys have the label " : "no AES key has the label ", m->p->key);
 }
 
-/* Encrypts or decrypts with AES-GCM. The nonce is appended only after encrypting, because the PKCS
- * #11 module may replace it with its own. */
+/* Encrypts or decrypts with AES-GCM. When encrypting, the nonce is copied to the output only after
+ * the operation, because some PKCS #11 modules overwrite it with one of their own. */
 static bool run_gcm(struct module *m, bool decrypt, struct span in, struct buf *out)
 {
     uint8_t nonce[CIPHER_NONCE], result[PKCS11_INPUT_MAX + 2 * CIPHER_TAG];

@@ -28,8 +28,8 @@ enum err process_spawn_self(const char *const argv[], int *id, int *talk, int *o
                 fcntl(out[0], F_SETFL, O_NONBLOCK) == 0 &&
                 setsockopt(pair[1], SOL_SOCKET, SO_RCVTIMEO, &timeout, sizeof(timeout)) == 0;
     const int theirs[3] = { pair[1], out[1], out[1] };
-    /* Block these signals in the child. A signal meant for the server may be sent to every process
-     * that has the server's name or belongs to its system service. */
+    /* Start the child with the signals that control the server blocked. Tools such as pkill and
+     * systemd may send a signal that is meant for the server to its children too. */
     sigset_t held;
     process_get_blocked_sigset(&held);
     int error =
@@ -102,7 +102,8 @@ enum err process_run_and_capture_output(struct process_filter *f)
 {
     int in[2] = { -1, -1 }, out[2] = { -1, -1 }, err[2] = { -1, -1 }, id = 0;
     CHECK(f->input.len <= PROCESS_INPUT_MAX);
-    /* The input fits the pipe, so it is written before the program starts. */
+    /* Write the input before the program starts. It fits into the pipe's buffer, so this cannot
+     * block. */
     errno = ENOBUFS;
     bool made = pipe2(in, O_CLOEXEC | O_NONBLOCK) == 0 && pipe2(out, O_CLOEXEC) == 0 &&
                 pipe2(err, O_CLOEXEC) == 0 &&

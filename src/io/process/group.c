@@ -1,10 +1,11 @@
 /* Finds and signals the processes that a command has started.
  *
  * The command stays in our process group, so that job control, the terminal and supervisors treat
- * it as if it ran directly. That group may contain unrelated processes, such as the rest of a
- * pipeline, so only our descendants are signalled. Orphans still count as descendants, because
- * process_signals makes us their parent. Children that we inherited from a shell, such as `proxy`
- * in `proxy & exec confman run`, do not count. */
+ * it as if it ran directly. We cannot signal that whole group, because it may include unrelated
+ * processes, such as the rest of a pipeline. So we signal only our own descendants.
+ *
+ * That includes orphans, because process_signals makes this process adopt them. It excludes
+ * children inherited from a shell, such as `proxy` in `proxy & exec confman run`. */
 #include <dirent.h>
 #include <signal.h>
 #include <stdio.h>
@@ -16,7 +17,9 @@
 #include "base/vec.h"
 #include "io/process/process.h"
 
-enum { ANCESTORS_MAX = 1000 }; /* guards against a loop made of reused process IDs */
+/* Limits the walk up a process's ancestors, which could loop if process IDs are reused
+ * meanwhile. */
+enum { ANCESTORS_MAX = 1000 };
 
 struct process_stat {
     int parent; /* 0 if the process has exited */
@@ -34,7 +37,8 @@ static struct process_stat stat_of(int id)
         return s;
     line[fread(line, 1, sizeof(line) - 1, f)] = 0;
     fclose(f);
-    const char *at = strrchr(line, ')'); /* ") STATE PARENT ..." follows the name */
+    /* The line has the form "PID (NAME) STATE PARENT ...", and NAME may contain ")". */
+    const char *at = strrchr(line, ')');
     if (!at || strlen(at) <= 4 || at[2] == 'Z')
         return s;
     s.parent = (int)strtol(at + 4, NULL, 10);
@@ -108,8 +112,8 @@ int process_signal_group(struct process_group *g, int command, bool running, int
     int reached = 0;
     if (running)
         VEC_PUSH(&members, &g->alloc, command);
-    /* List all processes before signalling any, so that processes started by a signal handler are
-     * not signalled. */
+    /* Collect all processes first and signal them afterwards. Otherwise we could also signal a
+     * process that a signal handler has just started, for example to clean up. */
     DIR *proc = proc_is_usable() ? opendir("/proc") : NULL;
     for (int id; (id = next_process(proc)) != 0;) {
         int group = getpgid(id);

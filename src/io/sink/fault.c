@@ -5,7 +5,8 @@
 
 bool sink_set_error(struct sink_error *f, bool refused, const char *format, ...)
 {
-    char text[SINK_WHY_MAX]; /* a temporary, because an argument may be f->why */
+    /* Format into a temporary buffer, because one of the arguments may be f->why itself. */
+    char text[SINK_WHY_MAX];
     size_t n = 0;
     va_list args;
     va_start(args, format);

@@ -43,7 +43,8 @@ static PGconn *connect_to(const struct postgres_options *o)
     char seconds[24], ms[24];
     snprintf(seconds, sizeof(seconds), "%lld", (long long)o->timeout_s);
     snprintf(ms, sizeof(ms), "%lld", (long long)o->timeout_s * 1000);
-    /* Parameters in the URL ("dbname") override those listed before it. */
+    /* libpq expands the URL, which is passed as "dbname". The URL overrides the parameters before
+     * it in this list, and those after it override the URL. */
     const char *const names[] = { "application_name", "connect_timeout",
                                   "tcp_user_timeout", "target_session_attrs",
                                   "dbname",           "client_encoding",

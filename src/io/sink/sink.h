@@ -31,7 +31,8 @@ struct postgres *postgres_open(const struct postgres_options *o, struct alloc *a
 void postgres_close(struct postgres *p);
 struct postgres_query {
     const char *sql; /* may hold several statements only if there are no parameters */
-    /* Sent in PostgreSQL's binary format, which for a text value is the text itself. */
+    /* The parameters are sent in PostgreSQL's binary format. For type text, that is the plain
+     * string. */
     const struct span *parameters;
     size_t n;
     /* Optional; called for each row as it arrives. A SQL NULL is a span with NULL data. */

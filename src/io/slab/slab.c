@@ -11,7 +11,9 @@ enum { MAPPING_SLABS = 512, MAPPING_BYTES = (MAPPING_SLABS + 1) * SLAB_BYTES };
 struct slab {
     /* Links in the list of slabs with free slots; back is NULL while the slab is full. */
     struct slab *next, **back;
-    void *freed; /* free list; each free object holds the address of the next */
+    /* `live` is the number of allocated objects. `unused` is the offset from which the slab has
+     * never been allocated. */
+    void *freed;
     /* live: number of allocated objects. unused: offset of the first byte that was never
      * allocated. */
     uint32_t live, unused;
@@ -103,8 +105,8 @@ void slabs_stop_prefaulting(struct slabs *s)
     a->unwanted = true;
     thread_drain(a->thread);
     thread_close(a->thread);
-    /* Add the unused prefaulted mapping to the empty slabs, so that slabs_release_free_pages
-     * returns its pages to the system. */
+    /* The background thread has prefaulted a mapping that was never used. Add it to the empty
+     * slabs, so that slabs_release_free_pages can return its pages to the system. */
     add_slabs(s, a->mapping, true);
     *a = (struct slabs_ahead){ .loop = NULL };
 }

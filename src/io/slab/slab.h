@@ -39,13 +39,14 @@ struct slabs {
 
 void slabs_open(struct slabs *s);
 void slabs_close(struct slabs *s);
-/* Until slabs_stop_prefaulting is called, a background thread prefaults pages once the store grows
- * beyond its first 32 MiB. Meanwhile up to 64 MiB more are resident, and an allocation may wait for
- * that thread. */
+/* Starts a background thread that touches new pages before they are allocated, so that the caller
+ * avoids the page faults. It begins once the store exceeds 32 MiB, and runs until
+ * slabs_stop_prefaulting. This keeps up to 64 MiB of extra memory resident, and an allocation may
+ * have to wait for the thread. */
 void slabs_start_prefaulting(struct slabs *s, struct loop *loop);
 void slabs_stop_prefaulting(
     struct slabs *s); /* call before the loop closes; a no-op if prefaulting is off */
-/* Returns the pages of up to max_slabs empty slabs to the system, keeping SLAB_SPARE slabs in
- * reserve. If no more empty slabs can be released, releases about as many bytes from freed large
- * objects. Returns true if more can be released. */
+/* Returns unused memory to the system. It releases up to max_slabs empty slabs, but keeps
+ * SLAB_SPARE of them for reuse. When no such slabs are left, it releases a similar amount from the
+ * space of freed large objects. Returns true if another call could release more. */
 bool slabs_release_free_pages(struct slabs *s, size_t max_slabs);

@@ -20,9 +20,9 @@ struct runner_ops {
     /* Called on the new thread at the end of each loop iteration. A message in the inbox triggers
      * an iteration. */
     enum runner_next (*turn)(void *context);
-    /* Called on the thread that started the runner, once per loop iteration while messages from the
-     * runner are waiting. It has low priority: it runs after the loop's other callbacks, within a
-     * time budget (see loop_watch_patient). */
+    /* Called on the thread that started the runner, to process the runner's messages. It is called
+     * once per loop iteration while any are waiting. It runs after the loop's other callbacks and
+     * has a time budget (see loop_watch_patient). */
     void (*mail)(void *context);
 };
 
@@ -32,8 +32,8 @@ struct runner *runner_start_thread(struct alloc *alloc, struct loop *parent_loop
 struct mailbox *runner_inbox(struct runner *r);
 /* Returns the mailbox for messages from the runner's thread to the loop that opened it. */
 struct mailbox *runner_outbox(struct runner *r);
-/* Blocks the runner's own thread, without serving events, until the inbox has a message. Returns
- * false if this runner cannot block. */
+/* Call this on the runner's own thread to sleep until its inbox has a message. No other events are
+ * handled meanwhile. Returns false if this runner does not support blocking. */
 bool runner_wait_for_message(struct runner *r);
 /* Waits for the thread to exit, which it does when its `turn` callback returns RUNNER_END. */
 void runner_join_thread(struct runner *r);

@@ -34,9 +34,9 @@ static bool has_signed(X509 *ca, X509 *cert)
            X509_verify(cert, X509_get0_pubkey(ca)) == 1;
 }
 
-/* Returns the earliest expiry among the trusted CAs, since a client or member may depend on any of
- * them. A CA that has already expired is ignored as a leftover, unless it signed our own chain or
- * no valid CA remains. */
+/* Returns the earliest expiry time among the trusted CAs, because a client or member may depend on
+ * any of them. A CA that has already expired is assumed to be unused, and is ignored. It does count
+ * if it signed our own certificate chain, or if all CAs have expired. */
 static int64_t find_ca_end(SSL_CTX *ctx, X509 *chain_top)
 {
     STACK_OF(X509_OBJECT) *all = X509_STORE_get0_objects(SSL_CTX_get_cert_store(ctx));

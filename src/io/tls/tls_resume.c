@@ -22,8 +22,9 @@ static int64_t chain_ends_s(const SSL *ssl)
     return ends;
 }
 
-/* Returns `offset` unused bytes followed by the intermediate CAs of the verified chain as DER, or
- * NULL on failure. The caller frees the result with OPENSSL_free. */
+/* Allocates a buffer with the chain's intermediate CA certificates in DER form. Its first `offset`
+ * bytes are left free for the caller. Returns NULL on failure. The caller frees the buffer with
+ * OPENSSL_free. */
 static unsigned char *encode_intermediates(const SSL *ssl, size_t offset, size_t *len)
 {
     STACK_OF(X509) *chain = SSL_get0_verified_chain(ssl);
@@ -89,7 +90,7 @@ static SSL_TICKET_RETURN read_ticket(SSL *ssl, SSL_SESSION *session, const unsig
     bool good = status == SSL_TICKET_SUCCESS || status == SSL_TICKET_SUCCESS_RENEW;
     if (good && SSL_SESSION_get0_ticket_appdata(session, &data, &len) == 1 && len >= sizeof(ends))
         memcpy(&ends, data, sizeof(ends));
-    /* As in OpenSSL, a certificate has already expired in the second of its notAfter time. */
+    /* Use <=, because OpenSSL too treats a certificate as expired when the time equals notAfter. */
     if (!good || ends <= time(NULL))
         return SSL_TICKET_RETURN_IGNORE_RENEW; /* forces a full handshake */
     return status == SSL_TICKET_SUCCESS ? SSL_TICKET_RETURN_USE : SSL_TICKET_RETURN_USE_RENEW;
@@ -97,8 +98,8 @@ static SSL_TICKET_RETURN read_ticket(SSL *ssl, SSL_SESSION *session, const unsig
 
 void tls_enable_session_tickets(SSL_CTX *ctx)
 {
-    /* Disables the session cache, so that sessions resume only by tickets, whose certificate expiry
-     * is checked. */
+    /* Turn off the session cache, so that a session can be resumed only with a ticket. read_ticket
+     * checks that the certificate has not expired, which the cache would not do. */
     SSL_CTX_set_session_cache_mode(ctx, SSL_SESS_CACHE_OFF);
     SSL_CTX_set_session_ticket_cb(ctx, write_ticket, read_ticket, NULL);
 }

@@ -186,8 +186,9 @@ size_t udp_receive(struct udp *u, struct udp_datagram **out)
     return u->n;
 }
 
-/* Clears the interface index in a response's PKTINFO control message, so that the kernel chooses
- * the route. The source address in the control message is kept. */
+/* A response reuses the PKTINFO control message of its request, so that it is sent from the address
+ * that the client used. This function clears the interface index in it, so that the kernel is free
+ * to choose the route. */
 static void clear_interface(struct msghdr *m)
 {
     struct cmsghdr *c = CMSG_FIRSTHDR(m);
@@ -197,8 +198,8 @@ static void clear_interface(struct msghdr *m)
         ((struct in6_pktinfo *)(void *)CMSG_DATA(c))->ipi6_ifindex = 0;
 }
 
-/* Collects the responses that have the same client and length as the response at index `first` into
- * adjacent iovecs, and returns their number. */
+/* Finds the responses that can be sent in one message with the one at index `first`: those with the
+ * same client and length. Appends them to u->gathered, and returns their number. */
 static size_t gather(struct udp *u, size_t first, bool *taken)
 {
     const struct msghdr *to = &u->in[first].msg_hdr;
@@ -276,7 +277,7 @@ size_t udp_send_responses(struct udp *u)
     size_t dropped = 0;
     while (sent < n) {
         int done = sendmmsg(u->fd, u->out + sent, n - sent, MSG_DONTWAIT);
-        if (done <= 0) /* the first message could not be sent (sendmmsg(2)) */
+        if (done <= 0) /* sendmmsg fails only if its first message does */
             dropped += send_separately(u, &u->out[sent].msg_hdr);
         sent += done > 0 ? (unsigned)done : 1;
     }
@@ -311,7 +312,8 @@ bool udp_send_to(struct udp *u, const struct udp_sender *to, struct span data)
     return sendmsg(u->fd, &m, MSG_DONTWAIT) >= 0;
 }
 
-/* The socket is not bound explicitly, because Linux then chooses a random port. */
+/* Opens a UDP socket that is connected to `a`. It does not call bind, so Linux picks a random
+ * source port. */
 int udp_connect(const struct tcp_address *a)
 {
     struct addrinfo hints = { 0 }, *list;

@@ -116,8 +116,8 @@ static bool add_subject_entry(X509 *cert, int nid, const char *text)
 }
 
 /* Adds the subject and extensions of a mesh CA certificate. An intermediate CA gets name
- * constraints that permit only the mesh's service names. It then cannot vouch for other names, even
- * if other software trusts the mesh's root. */
+ * constraints that permit only the mesh's service names. So even if other software trusts the
+ * mesh's root, the intermediate cannot issue a valid certificate for any other name. */
 static bool describe_authority(X509 *cert, X509 *signer, const struct x509_cert_spec *o)
 {
     char name[TEXT_MAX], constraints[TEXT_MAX];
@@ -147,8 +147,8 @@ static bool describe_service(X509 *cert, X509 *signer, const struct x509_cert_sp
            add_extension(cert, signer, NID_subject_alt_name, names);
 }
 
-/* Adds the subject and extensions of the cluster CA. Its path length limit allows for the
- * cross-signed certificate that a CA rotation adds to the chain. */
+/* Adds the subject and extensions of the cluster CA. Its path length limit is 1 instead of 0,
+ * because a CA rotation adds a cross-signed CA certificate to the chain. */
 static bool describe_cluster_ca(X509 *cert, X509 *signer, const struct x509_cert_spec *o)
 {
     char name[TEXT_MAX];
@@ -500,8 +500,9 @@ static bool subtrees_have_type(const STACK_OF(GENERAL_SUBTREE) * list, int type)
     return false;
 }
 
-/* True if the name constraints `after` may reject a name that `before` allows. If no permitted
- * subtree has a name's type, all names of that type are permitted. */
+/* True if the name constraints `after` may reject a name that `before` allows. Constraints apply
+ * per type of name (DNS, URI and so on). A type without any permitted subtree is unrestricted, so
+ * adding the first subtree of a type narrows the constraints. */
 static bool is_narrower(const NAME_CONSTRAINTS *before, const NAME_CONSTRAINTS *after)
 {
     const STACK_OF(GENERAL_SUBTREE) *was = before->permittedSubtrees;
