@@ -88,8 +88,8 @@ static void write_credentials(struct span user, struct buf *out)
     buf_text(out, "\r\n");
 }
 
-/* The request always has "Connection: close" and our own Content-Length, whatever the check
- * sets. */
+/* Writes the HTTP request of a health check. The check's own Connection and Content-Length headers
+ * are ignored: the request always has "Connection: close" and the real length. */
 void probe_http_write_request(const struct probe_target *t, const struct probe_options *w,
                               struct buf *out)
 {

@@ -44,10 +44,12 @@ struct probe_target {
     uint16_t port;
 };
 
-/* Parses a check's target; returns false if it is malformed. HTTP:
- * "http://[user@]host[:port][/path]" or https. GRPC: "host:port[/service]". SCRIPT: a file name,
- * and ALIAS: an ID; both are stored in `path`. Others: "host:port". `tls` applies to the kinds
- * whose target has no scheme. */
+/* Parses a check's target, and returns false if it is malformed. The form depends on the kind.
+ *
+ * HTTP takes "http[s]://[user@]host[:port][/path]", and GRPC takes "host:port[/service]". SCRIPT
+ * takes a file name and ALIAS an ID; either is stored in out->path. All others take "host:port".
+ *
+ * `tls` says whether to use TLS if the target has no URL scheme. */
 bool probe_parse_target(enum probe_kind kind, struct span text, bool tls, struct probe_target *out);
 
 #define PROBE_WITHHELD "(response not shown: probe-allow does not name this address)"
@@ -87,9 +89,9 @@ void probe_exchange_close(struct probe_exchange *t);
  * once the result is known. */
 bool probe_exchange_receive(struct probe_exchange *t, struct span in, bool end_of_input,
                             struct buf *out);
-/* Call after a timeout or a broken connection. Returns true if the result is known nevertheless. As
- * in Consul, an HTTP status counts even if the body is incomplete. An incomplete redirect does not
- * count. */
+/* Call this after a timeout or a broken connection. Returns true if enough of the response has
+ * arrived to decide the check. As in Consul, an HTTP status is enough even if the body is
+ * incomplete, unless the response is a redirect. */
 bool probe_exchange_on_interrupted(struct probe_exchange *t);
 /* Returns the health check's result, and appends its text to `check_output`. *redirect is valid
  * until the check is closed. */
@@ -98,8 +100,8 @@ enum probe_verdict probe_exchange_get_result(struct probe_exchange *t, struct bu
 
 /* ---- scripts ---- */
 
-/* Limit on a script's output. It is below the limit on a check's output, so that the script's name
- * or a timeout note still fits. */
+/* Maximum length of a script's output. It is lower than the limit for a check's output, which must
+ * also hold the script's name or a note about a timeout. */
 enum { PROBE_SCRIPT_OUTPUT_MAX = 4000 };
 /* Appends to a script's output. If that gets too long, "..." replaces its start. */
 void probe_append_script_output(struct buf *output, struct span more);

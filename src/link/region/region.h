@@ -63,8 +63,8 @@ enum feed_fault {
      * grant. */
     FEED_FENCED,
     FEED_FAULTS,
-    /* The sender is a cluster on standby, for example after a restore. It does not yet act as its
-     * region, so its heartbeats say nothing about that region's state. */
+    /* The sending cluster is on standby, for example after a restore. It is not acting as its
+     * region yet, so its heartbeats must not be taken as the state of that region. */
     FEED_STANDBY = 128,
     FEED_DUPLICATE, /* the sender knows that another cluster is running as the same region */
 };

@@ -21,7 +21,8 @@ const char *sink_value_type_name(uint8_t type)
     return names[type];
 }
 
-/* Field names are constants that need no escaping, so they are appended with their punctuation. */
+/* Appends a JSON field with a string value. `name` is copied unescaped, and must already include
+ * its quotes and punctuation. */
 static void add_text(struct buf *out, struct span name, struct span text)
 {
     buf_span(out, name);
@@ -68,10 +69,12 @@ void sink_encode_message(const struct feed_change *c, struct buf *out)
     buf_u8(out, '}');
 }
 
-/* Finds the numeric field `name` in a JSON message without parsing the message. Returns its offset,
- * or the message's length if it is missing. The search runs backwards, because the config's value
- * comes earlier and may contain a field with the same name. Nothing later can match: only strings
- * follow the numeric fields, and quotes inside them are escaped. */
+/* Finds the numeric field `name` in a JSON message without parsing it. Returns the field's offset,
+ * or the message's length if it is missing.
+ *
+ * The search starts at the end, because the config's value comes earlier in the message and may
+ * have a field of the same name. The text after the numeric fields cannot match by accident: it has
+ * only string values, in which quotes are escaped. */
 static size_t last_field(struct span text, struct span name)
 {
     for (size_t at = text.len; at-- > 0;)

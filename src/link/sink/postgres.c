@@ -20,9 +20,9 @@ enum { ENABLED = AUTHOR + 1, PERCENTAGE, USERS, DEFINITION }; /* further columns
     "key, environment, version, updated_at, updated_by, value, value_type, change_log"
 /* clang-format off */
 #define SAME_NAME(row, name) row "." name " = r.n AND " row ".environment = r.e"
-/* Deletes the rows of deleted configs or flags; the caller marks these with version 0. For the
- * other names in the batch, it deletes all rows but the newest. Several rows for one name can exist
- * if another application has filled the table. */
+/* An SQL statement that deletes obsolete rows for the names in a batch. If the batch gives version
+ * 0, the config or flag was deleted, and all its rows go. Otherwise only its newest row is kept. A
+ * name can have several rows if another application filled the table. */
 #define DELETE(table, name) \
     "DELETE FROM " table " t USING unnest($1::text[], $2::text[], $3::bigint[]) AS r(n, e, v) " \
     "WHERE " SAME_NAME("t", name) " AND (r.v = 0 OR EXISTS (SELECT FROM " table " o WHERE " \
@@ -48,9 +48,9 @@ static const struct plan {
     size_t columns;
     const char *sql;
 } plans[SINK_STATEMENTS] = {
-    /* Insert the history rows, overwriting any row with the same key and version. A config's
-     * version numbers repeat only if confman was restored from a backup, or no longer has any
-     * record of the key's earlier versions. */
+    /* Insert the history rows, overwriting any row with the same key and version. Such a row can
+     * exist if confman was restored from a backup, or has forgotten a key's earlier versions and
+     * started counting again. */
     { false, false, false, 8,
       "INSERT INTO configuration_history (" CONFIG_COLUMNS ") SELECT * FROM " ARRAYS ") "
       "ON CONFLICT (key, environment, version) DO UPDATE SET value = excluded.value, "
@@ -132,9 +132,9 @@ static void write_users(const struct jdoc *users, struct buf *out)
     buf_u8(out, '}');
 }
 
-/* Writes the value for the flag's `percentage` column. An explicit percentage is rounded down.
- * Without one, the value is 0 for a flag with target users and 100 for a simple on/off flag.
- * Nothing is written for other flags, such as those with targeting rules. */
+/* Writes the value of the flag's `percentage` column. If the flag has a percentage, it is rounded
+ * down. If not, a flag with target users gets 0, and a simple on/off flag gets 100. For any other
+ * flag, such as one with targeting rules, nothing is written. */
 static void write_percentage(const struct jdoc *flag, struct buf *out)
 {
     const struct jdoc *given = jdoc_get_typed(flag, "percentage", JDOC_NUMBER);
@@ -250,8 +250,9 @@ static void build_statement(const struct plan *p, const struct feed_change **row
         out->parameters[k] = arena_take(arena, &columns[k]);
 }
 
-/* Sets newest[i] if no later change in the batch has the same name. Sets reused[i] if a later
- * change repeats its version, since one INSERT ... ON CONFLICT cannot update a row twice. */
+/* Finds the changes in a batch that later ones supersede. newest[i] is set if change i is the last
+ * for its name. reused[i] is set if a later change uses its version number again. The caller must
+ * skip those, because one INSERT ... ON CONFLICT cannot update a row twice. */
 static void mark_duplicates(const struct feed_change *changes, size_t n, bool *newest, bool *reused,
                             struct alloc *alloc)
 {

@@ -1,9 +1,9 @@
 /* Decides when a sink next checks its target. */
 #include "link/sink/sink.h"
 
-/* The pause is computed from the shorter of the task's last two durations. Otherwise a single slow
- * run, such as one that waited for a lock or an election, would delay the next run by `factor`
- * times that wait. */
+/* Schedules the next run of a periodic task. The pause is `factor` times the task's duration, but
+ * at least interval_ms. The shorter of the last two durations is used, so that one slow run, which
+ * may have waited for a lock or an election, does not cause a very long pause. */
 void sink_schedule_next_task_run(struct sink_schedule *s, int64_t start_ms, int64_t now_ms,
                                  int64_t interval_ms, int64_t factor)
 {

@@ -61,9 +61,9 @@ static bool has_invalid_port(const char *host)
     return colon && !strchr(colon, ']') && colon[1 + strspn(colon + 1, "0123456789")];
 }
 
-/* True if an unescaped @, / or ? in the password would cause part of it to be parsed as the host or
- * path. That part would leak into status reports and error messages. `u->hosts` must still include
- * the credentials. */
+/* True if the URL's password seems to contain an unescaped @, / or ?. The rest of the password
+ * would then be parsed as the host or path, and leak into status reports and error messages. Call
+ * this before the credentials are removed from `u->hosts`. */
 static bool splits_password(const struct sink_url *u)
 {
     const char *at = strrchr(u->hosts, '@');
@@ -74,8 +74,8 @@ static bool splits_password(const struct sink_url *u)
         return true;
     if (strncmp(u->scheme, "http", 4) == 0)
         return later_at && has_invalid_port(at ? at : u->hosts);
-    /* An "@" in the query of a PostgreSQL URL without a path is unsafe too. libpq treats everything
-     * up to the first "@" as credentials, unless a slash comes before it. */
+    /* In a PostgreSQL URL without a path, even an "@" in the query is unsafe. libpq takes
+     * everything before the first "@" as the credentials, unless a slash comes first. */
     if (!at)
         return later_at && (strchr(u->hosts, ':') || (postgres && !u->path[0]));
     return (postgres && strchr(u->hosts, '@') != at) || (has_password && strchr(u->path, '@'));

@@ -22,7 +22,7 @@ const char *sink_url_format_redacted(const struct sink_url *url, struct arena *a
 struct sink_settings {
     const char *to, *prefix, *password_file, *secret_file, *ca_file, *key_prefix;
     const char *environments[FEED_ENVIRONMENTS_MAX];
-    /* For librdkafka: name, value, ..., NULL. */
+    /* Properties for librdkafka, as alternating names and values, ended by NULL. */
     const char *properties[2 * SINK_PROPERTIES_MAX + 1];
     size_t n_environments, n_properties;
     int64_t ttl_s, partitions, lease_s, interval_ms, timeout_s, batch_bytes;
@@ -77,8 +77,8 @@ struct sink_entry {
     struct sink_entry *next, *same_hash;
     struct span environment, key;
     bool flag, present;
-    /* Used while the sink compares its target with the cluster. True once this entry has been
-     * checked, for example because the cluster has the same version. */
+    /* Set during a comparison with the cluster once this entry of the target is accounted for, for
+     * example because the cluster has the same version. */
     bool verified;
     int64_t version, updated_ms;
     uint64_t digest; /* a hash of the value, in the form in which the target stores it */
@@ -106,8 +106,8 @@ struct sink_statement {
     struct span parameters[SINK_COLUMNS_MAX]; /* arrays in PostgreSQL's binary format */
     size_t n;
 };
-/* Builds the SQL statements that write the changes, and returns their number.
- * `has_definition_column` refers to the feature_flags table. */
+/* Builds the SQL statements that write the changes, and returns their number. Set
+ * `has_definition_column` if the table feature_flags has the column "definition". */
 size_t sink_postgres_build_statements(const struct feed_change *changes, size_t n,
                                       bool has_definition_column, struct arena *arena,
                                       struct sink_statement out[SINK_STATEMENTS]);
