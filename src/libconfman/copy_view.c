@@ -1,10 +1,10 @@
-/* Updates a client's copy of configs when the copy was opened with the option `resolve`, which
- * replaces references by their values. The server pushes the resolved values as "views"
- * (docs/configs/push.md).
+/* Keeps a client's local copy of configs up to date if it was opened with the option `resolve`,
+ * which replaces references by their values. The copy is first loaded with a list request. After
+ * that, the server pushes the resolved values as "views" (docs/configs/push.md).
  *
- * The copy is first loaded with a list request. Views are unavailable if the server runs an older
- * release or is sealed, or if the configs are too large. The client then subscribes to the whole
- * environment instead, and reloads the copy after each change. */
+ * The server cannot push views if it runs an older release or is sealed, or if the configs are too
+ * large. The client then subscribes to the whole environment, and reloads the copy after each
+ * change. */
 #include <stdio.h>
 #include "base/text.h"
 #include "libconfman/confman_int.h"
@@ -77,9 +77,9 @@ void resolved_view_on_error(struct confman_copy *copy, const struct told *t)
         return;
     error_set(&error, CONFMAN_UNAVAILABLE, "%.*s", SPAN_ARG(utf8_truncate(t->detail, 200)));
     copy_failed(copy, &error);
-    /* If the member has no leader, cancel the reload that was requested above, because its list
-     * request would fail too. Instead subscribe again from the last revision that the application
-     * has seen, at another endpoint if possible. */
+    /* If the member has no leader, the reload that was requested above would fail too, so cancel
+     * it. Subscribe again instead, starting from the last revision that the application has seen,
+     * and at another endpoint if possible. */
     if (span_is(code, err_code(ERR_NO_LEADER))) {
         copy->phase = COPY_FOLLOW;
         copy->seen[OF_CONFIGS] = copy->shown[OF_CONFIGS];

@@ -23,9 +23,9 @@ static bool can_switch_back(const struct confman *c)
     return !c->tenures;
 }
 
-/* Moves the client to the next preferred endpoint. Endpoints that were tried within the last
- * MEMBER_AVOID_MS are skipped, so that the client does not keep cycling through them when none can
- * serve it. */
+/* Switches the client to the next of its preferred endpoints. It skips those that were tried within
+ * the last MEMBER_AVOID_MS, so that the client does not keep reconnecting when none of them works.
+ * Returns true if the client is going to reconnect. */
 bool fallback_switch_endpoint(struct confman *c)
 {
     int64_t now_ms = client_now(c);

@@ -302,8 +302,8 @@ static void do_close(void *context)
         (void)client_wait(c, loop_clock_us() + 1000000);
     bool closed = i->closed;
     monitor_leave(c->monitor);
-    /* If closing did not finish, the background thread failed while still using the instance. Leak
-     * the instance in that case. */
+    /* If `closed` is not set, the background thread failed while it was still using the instance.
+     * Freeing it would be unsafe, so it is leaked. */
     if (closed)
         free_instance(i);
 }

@@ -29,8 +29,8 @@ struct merging {
     int64_t number;
     struct confman_value **out;
     enum confman_merging type;
-    /* True if the attempt failed without writing, and the cached CRDT type of the key may be the
-     * cause. */
+    /* True if the attempt wrote nothing, and may have failed because the client has cached an
+     * outdated CRDT type for the key. */
     bool outdated;
 };
 
@@ -242,10 +242,10 @@ static void write_value(struct merging *m)
     buf_text(&call->id, m->id ? m->id : "");
     call->policy = merging_name(m->type);
     call->writes = true;
-    /* Allow a retry only if repeating the write is harmless. That always holds for write_number.
-     * Other writes need an idempotency ID, which only the region that received the write remembers.
-     * So they are not retried if the client has fallback endpoints, which may be in another
-     * region. */
+    /* Retry only if applying the write twice is harmless, which is always so for write_number.
+     * Other writes rely on an idempotency ID, but only the region that received the write knows
+     * that ID. They are therefore not retried if the client has fallback endpoints, which may be in
+     * another region. */
     call->repeats = m->write == write_number || (m->id && c->n_preferred == c->n_endpoints);
     if (call_succeeded(m, call))
         decode_value(m, call);

@@ -334,8 +334,8 @@ static void do_close(void *context)
         (void)client_wait(c, loop_clock_us() + 1000000);
     bool closed = s->closed;
     monitor_leave(c->monitor);
-    /* If closing did not finish, the background thread failed while still using the service. Leak
-     * the service in that case. */
+    /* If `closed` is not set, the background thread failed while it was still using the service.
+     * Freeing it would be unsafe, so it is leaked. */
     if (closed)
         free_service(s);
 }

@@ -16,8 +16,8 @@ enum {
     SERVICE_LOOKUPS_MAX = 4, /* host names of one service that are resolved at the same time */
 };
 
-/* The address of one instance, as the load balancer picks it. It lives as long as a load-balancing
- * table or an unfinished call refers to it. */
+/* An instance's address, which is what the load balancer picks. It is kept until neither a
+ * load-balancing table nor an unfinished call refers to it. */
 struct target {
     /* Must be the first field, because the load balancer returns pointers to it. */
     struct balance_target load;
@@ -47,7 +47,9 @@ struct seat {
 /* Counters that application threads update while they pick an instance. To avoid contention, each
  * set (stripe) has its own cache line and is usually used by one thread. */
 struct stripe {
-    /* Number of threads that use this counter set and are reading a load-balancing table now. */
+    /* A set of counters that application threads update when they pick an instance. A service has
+     * several such sets (stripes) to avoid contention. Each has its own cache line, and is usually
+     * used by one thread. */
     _Alignas(BALANCE_CACHE_LINE) _Atomic int32_t inside;
     /* This stripe's share of the service's calls in flight (`calls`) and retries in flight
      * (`again`). */
@@ -59,8 +61,8 @@ struct stripe {
 struct retired {
     struct retired *next;
     struct balance_table *table;
-    /* Bit mask of the counter sets (struct stripe) whose threads may still be reading this replaced
-     * table. */
+    /* One bit for each stripe whose threads may still be reading this old table. The table can be
+     * freed when no bit is left. */
     uint64_t left;
 };
 
@@ -80,12 +82,13 @@ struct confman_service {
     /* Approximate number of calls in flight. Threads count calls in `stripes` first, and add them
      * to this total a few at a time. */
     _Atomic int32_t calls;
-    /* Set when an instance has failed often enough to be ejected from load balancing. */
+    /* Set by an application thread when an instance has reached the failure threshold. It tells the
+     * background thread to review which instances are ejected from load balancing. */
     _Atomic bool alarm;
     struct confman *client;
     struct confman_service *next;
-    /* This field and the next four are the effective settings, combined from the application's
-     * options and the mesh policy. */
+    /* The next five fields hold the settings in effect, which combine the application's options
+     * with the mesh policy. */
     _Atomic enum balance_policy way;
     _Atomic int32_t calls_max, again_percent;
     _Atomic uint32_t eject_failures, tries_max;
@@ -104,9 +107,9 @@ struct confman_service {
     /* The following fields are used only by the library's background thread. */
     struct alloc alloc;
     int64_t wait_ms; /* Time until the background thread must next work on this service. */
-    /* `id` identifies the subscription. The other fields are the times at which to subscribe again
-     * (not_before_ms), review the ejected instances (look_ms), decay the measured latencies
-     * (forget_ms) and write the cache file (save_ms). */
+    /* `id` is the ID of the subscription. The other fields say when the background thread next
+     * subscribes again (not_before_ms), reviews the ejected instances (look_ms), decays the
+     * measured latencies (forget_ms) and writes the cache file (save_ms). */
     int64_t id, not_before_ms, look_ms, forget_ms, save_ms;
     int failures;
     /* changed: the load-balancing table must be rebuilt. known: the list of instances has been
@@ -117,8 +120,8 @@ struct confman_service {
     VEC(struct seat *) seats;
     struct {
         struct lookup *lookup; /* NULL if the slot is free */
-        /* The instance's key in `by_id`. The instance may be removed, or get another host name,
-         * while the lookup runs. */
+        /* Identifies the instance by its key in `by_id`. While the lookup runs, the instance may be
+         * removed or get another host name, so a pointer would not be safe. */
         uint64_t seat;
     } lookups[SERVICE_LOOKUPS_MAX];
     struct retired *retired;

@@ -1,19 +1,20 @@
-/* Picks service instances and records the outcome of calls, on the application's threads. Nothing
- * here blocks.
+/* Picks service instances and records the outcome of calls. This code runs on the application's
+ * threads and never blocks.
  *
- * Each thread uses one of several counter sets (stripes). It increments its stripe's `inside`
- * counter before it reads the load-balancing table, and decrements it afterwards. After replacing
- * the table, the background thread frees the old table once it has seen each counter at zero,
- * because any later reader has loaded the new table. This relies on a single total order, so these
- * atomic operations are sequentially consistent. */
+ * The background thread may replace the load-balancing table at any time, and must know when it can
+ * free the old one. Each reading thread therefore increments the `inside` counter of its stripe
+ * (one of several counter sets) before it loads the table, and decrements it when done.
+ *
+ * Once the background thread has seen each counter at zero, all remaining readers must have the new
+ * table, and the old one is freed. This argument needs sequentially consistent atomics. */
 #include <stdatomic.h>
 #include "libconfman/service_int.h"
 
 enum {
     /* A thread's local count of calls is added to the shared total when it reaches this size. */
     STRIPE_FLUSH_AT = 4,
-    /* The pointer confman_target.inside is tagged: its low bits count the attempts already made for
-     * the application's call. This mask extracts that count. */
+    /* The low bits of the pointer confman_target.inside store how many attempts the application's
+     * call has made. This mask selects those bits. */
     TRIES_MASK = 15,
 };
 
@@ -152,8 +153,8 @@ enum confman_code confman_pick_again(struct confman_service *s, struct confman_t
         return CONFMAN_MISUSE;
     struct stripe *me = stripe_of(s);
     uintptr_t tries = (uintptr_t)t->inside & TRIES_MASK;
-    /* The pointer to the failed target is only compared, never dereferenced, so it is safe even if
-     * that target has been freed. */
+    /* Avoid the target that just failed. It may be freed before the next pick, which is safe
+     * because this pointer is only compared, never dereferenced. */
     draw.avoid = (struct balance_target *)((uintptr_t)t->inside & ~(uintptr_t)TRIES_MASK);
     draw.hash = next_random(me);
     confman_done(s, t, CONFMAN_FAILED, -1);

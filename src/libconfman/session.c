@@ -7,8 +7,9 @@
 #include <stdio.h>
 #include "libconfman/confman_int.h"
 
-/* Drops the session tokens before `position`, an offset into all token bytes stored so far,
- * including dropped ones. The caller must hold the client's mutex. */
+/* Drops the session tokens that come before `position`. The position counts all token bytes ever
+ * stored, so it stays valid when earlier tokens are dropped. The caller must hold the client's
+ * mutex. */
 static void drop_tokens_before(struct confman *c, uint64_t position)
 {
     if (position <= c->session_start)
@@ -72,9 +73,9 @@ void session_on_response_header(struct channel *k, const struct rpc *call,
         drop_tokens_before(c, call->session_end);
         if (call->n_pushed == c->n_pushed)
             c->pushed[0] = 0;
-        /* Store the response's session token, unless the application has called confman_session_set
-         * since the request was sent. The token would then belong to the session that the
-         * application replaced. */
+        /* Store the response's session token. Skip it if the application has called
+         * confman_session_set since the request was sent, because the token then belongs to the
+         * previous session. */
         if (call->session_end >= c->session_set)
             append_token(c, h->value);
         monitor_leave(c->monitor);

@@ -185,8 +185,9 @@ static void send_lease_request(struct lease_holder *t)
         t->asking = new_call(t, "/etcdserverpb.Lease/LeaseRevoke", timeout_ms, on_revoked);
         pb_lease_revoke_request_encode(&revoke, &t->asking->body);
     } else if (t->lease) {
-        /* Give up on a renewal after at most a third of the TTL. The client counts the new TTL from
-         * when it first sent the request, so a late response would leave little of it. */
+        /* Time out a renewal after at most a third of the TTL. The client counts the renewed TTL
+         * from the time it first sent the request, so a later response would leave too little of
+         * it. */
         t->asking = new_call(t, "/etcdserverpb.Lease/LeaseKeepAlive",
                              t->ttl_s * 1000 / 3 < timeout_ms ? t->ttl_s * 1000 / 3 : timeout_ms,
                              on_renewed);
@@ -339,8 +340,8 @@ static void do_close(void *context)
         (void)client_wait(c, loop_clock_us() + 1000000);
     bool closed = t->closed;
     monitor_leave(c->monitor);
-    /* If closing did not finish, the background thread failed while still using the struct. Leak
-     * the struct in that case. */
+    /* If `closed` is not set, the background thread failed while it was still using `t`. Freeing it
+     * would be unsafe, so it is leaked. */
     if (closed)
         free_tenure(t);
 }
