@@ -4,8 +4,8 @@
 #include <string.h>
 #include <strings.h>
 
-/* Text after a host's colon that is longer than this is treated as a truncated password, not as a
- * port. */
+/* In "a:b" without an "@", b is normally a port. If it is longer than this, it is assumed to be the
+ * password of a URL that was cut off before the "@". */
 enum { PORT_TEXT_MAX = 16 };
 
 /* Returns the length of the "://" at the start of text, or 0. JSON may escape the slashes. */
@@ -69,11 +69,11 @@ static size_t redact_one(const char *url, size_t len, bool http, char *out)
     size_t authority = find_any(url, len, "/?#"), query = find_any(url, len, "?");
     size_t colon = find_any(url, authority, ":"), from = 0, n = 0;
     bool has_colon = colon < authority && url[0] != '[';
-    /* If there may be a password, search the whole URL for "@", because the password may contain an
-     * unescaped "/", "?" or "#". */
+    /* A colon may start a password, which may contain an unescaped "/", "?" or "#". In that case
+     * search the whole URL for the "@", not only the part before the path. */
     const char *at = len ? memrchr(url, '@', has_colon ? len : authority) : NULL;
     bool cut_off = !at && has_colon && find_any(url, authority, ",") - colon > PORT_TEXT_MAX;
-    /* It is unclear where the password ends and the host begins, so redact all of it. */
+    /* If the end of the password cannot be determined, replace the host and path by "*" too. */
     if (cut_off || (at && at > url + query)) {
         out[0] = '*';
         return 1;
@@ -134,7 +134,7 @@ const char *redact_url_if_sensitive(struct span url, struct arena *arena)
         sensitive = sensitive || strcasestr(query, words[i]);
     if (!sensitive)
         return copy;
-    /* A space or quote would make redact_urls end the URL early. */
+    /* Replace spaces and quotes, because redact_urls would take them for the end of the URL. */
     for (char *at = copy; (at = strpbrk(at, " \"")) != NULL;)
         *at = '_';
     redact_urls(copy);

@@ -33,7 +33,8 @@ static void absorb_word(struct state *s, uint64_t word)
     s->v[0] ^= word;
 }
 
-/* Hashes a span. *word buffers a partial 8-byte block, and *n counts all bytes so far. */
+/* Feeds the bytes of `in` into the hash. *word holds the bytes that do not yet fill an 8-byte
+ * block, and *n counts all bytes fed so far. */
 static void absorb_span(struct state *s, struct span in, uint64_t *word, uint64_t *n)
 {
     for (size_t i = 0; i < in.len;) {
