@@ -24,8 +24,9 @@ struct backups {
     int64_t look_ms, began_ms;
     int64_t newest_s;
     bool busy, failed;
-    bool skipped;     /* the last attempt failed for lack of space */
-    uint64_t barrier; /* the read barrier that a due backup waits for, or 0 */
+    bool skipped; /* the last attempt failed for lack of space */
+    /* The read barrier that must complete before the due backup can start, or 0 if none. */
+    uint64_t barrier;
     /* Arguments and results of the running job. */
     struct backup_folder folder;
     struct storage_source source;
@@ -153,9 +154,10 @@ static void trim_done(struct job *job)
     b->busy = false;
 }
 
-/* Starts a due backup, or deletes old backups if disk space is short. Followers delete too, because
- * a former leader still has its backups while its store keeps growing. The store's memory use
- * serves as an upper bound on the size of a checkpoint or backup. */
+/* Starts a backup if one is due, or deletes old backups if disk space is short. Followers delete
+ * backups too, because a former leader still has its own, and needs the space as its store grows.
+ * The size of the next checkpoint or backup is estimated from the store's memory use, which is an
+ * upper bound. */
 static void backups_tick(struct node *n)
 {
     struct backups *b = n->state.serve->backups;
@@ -171,7 +173,7 @@ static void backups_tick(struct node *n)
     b->busy = true;
     b->began_ms = loop_now_ms(n->loop);
     b->now_s = loop_wall_ms(n->loop) / 1000;
-    /* If the scan of the folder fails, the known time of the newest backup stays in effect. */
+    /* Start from the known time of the newest backup, which then survives a failed scan. */
     b->found_s = b->newest_s;
     b->interval_s = n->params.backup_interval_s;
     b->wanted_bytes = member_bytes + (scans ? size : 0);
@@ -183,9 +185,11 @@ static void backups_tick(struct node *n)
 
 /* ---- the overdue alarm ---- */
 
-/* True if the leader should raise the alarm for overdue backups. Its own last attempt must have
- * failed or hung, so a new leader gets to try first. The newest backup must also be older than two
- * intervals, unless the attempt was skipped for lack of space, which waiting will not fix. */
+/* True if the leader should raise the alarm for overdue backups. Two conditions must hold.
+ *
+ * First, this member's last attempt has failed or hung, so a new leader gets to try before it
+ * raises the alarm. Second, the newest backup is older than two intervals. The second is waived if
+ * the disk is too full, because waiting would not fix that. */
 static bool is_overdue(const struct backups *b)
 {
     const struct node *n = b->node;

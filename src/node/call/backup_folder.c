@@ -41,8 +41,9 @@ struct listing {
     VEC(int64_t) times;
 };
 
-/* Ignores files dated in the future: a wrong clock must neither delay backups nor evict good
- * ones. */
+/* Adds the time in a backup's file name to the listing. A file that is dated in the future is
+ * ignored, so that a wrong clock can neither delay new backups nor cause good ones to be
+ * deleted. */
 static void collect_backup_time(void *context, const char *name)
 {
     struct listing *l = context;
@@ -112,8 +113,8 @@ static uint64_t size_of(const char *path)
     return e == ERR_OK ? size : 0;
 }
 
-/* Computes the freed space from the sizes of the deleted files, because some file systems report it
- * late. */
+/* This function adds up the sizes of the files that it deletes instead of measuring the free space
+ * again, because some file systems report freed space only after a delay. */
 enum err backup_folder_free_up_space(struct backup_folder *f, int64_t now_s, uint64_t wanted_bytes,
                                      bool may_delete, size_t *deleted)
 {

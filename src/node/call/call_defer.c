@@ -1,10 +1,12 @@
-/* Deferred responses, which a network thread encodes directly from key versions in the store.
+/* Handles deferred responses, which a network thread encodes directly from key versions in the
+ * store.
  *
- * The core thread must not free a version while a network thread may read it. So before a
- * compaction step, and before a checkpoint replaces the state, it waits until the network threads
- * have encoded their pending responses (net_is_deferred_encoding_done). It defers no new responses
- * until the compaction or replacement is done, so a compaction waits for at most one round trip to
- * the network threads. */
+ * The core thread must not free a version that a network thread may still read. Versions are freed
+ * by a compaction, or when a checkpoint replaces the state. Before either, the core thread waits
+ * until the network threads have encoded their pending responses (net_is_deferred_encoding_done).
+ *
+ * It defers no new responses until that work is done, so a compaction has to wait for the network
+ * threads only once. */
 #include "node/call/call_int.h"
 
 struct arena *call_get_deferred_response_arena(struct call *call)

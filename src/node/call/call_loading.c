@@ -48,8 +48,9 @@ static bool may_have_written(const struct call *call)
     return call->proposed || (call->regional && !span_is(call->http.method, "GET"));
 }
 
-/* True if the call is partway through a plain HTTP body, which can no longer report an error. Event
- * streams do not count: they may end at any point, because their clients reconnect. */
+/* True if the call has begun to send a plain HTTP response, so that it is too late to send an error
+ * status. Event streams do not count. They can be ended at any point, because their clients
+ * reconnect. */
 static bool is_sending_body(const struct call *call)
 {
     return call->begun && !call->method && !rest_is_event_stream(call->rest);

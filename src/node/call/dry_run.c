@@ -1,6 +1,8 @@
-/* Dry runs of writes, which a client requests by putting DRY_RUN_PREFIX before the path. The call
- * runs as usual up to its first proposal, which is checked instead of proposed. Only the requests
- * listed in this file support that, because other handlers change state without a proposal. */
+/* Implements dry runs of writes, which a client requests by putting DRY_RUN_PREFIX before the path.
+ * The call runs as usual up to its first Raft proposal, which is only checked against the state.
+ *
+ * Only the requests that are listed in this file can be dry-run. Other handlers may change state
+ * without a proposal, so their dry run would have real effects. */
 #include "api/http/dry_run.h"
 #include "api/rest/admin/region.h"
 #include "base/check.h"
@@ -38,9 +40,9 @@ static int rest_route(const struct call *call)
 static bool takes_several_steps(const struct call *call, const struct request *r)
 {
     int route = rest_route(call);
-    /* Writing a secret takes two steps if its encryption keys do not exist yet. The first step
-     * creates the keys, and is recognized by having the server's own permissions
-     * (REQUEST_BY_NODE). */
+    /* If a secret's encryption keys do not exist yet, a first proposal creates them and a second
+     * writes the secret. The first is recognized by REQUEST_BY_NODE, which means that it runs with
+     * the server's own permissions. */
     if (route == ROUTE_SECRET || route == ROUTE_SECRETS)
         return r->auth_revision == REQUEST_BY_NODE;
     if (route == ROUTE_ACCOUNT || route == ROUTE_ROLE)
@@ -49,9 +51,10 @@ static bool takes_several_steps(const struct call *call, const struct request *r
 }
 
 /* Answers the dry run of a flag or sink write that would change nothing, such as deleting a sink
- * that does not exist. These routes detect such a no-op from the transaction's reply, but a dry run
- * has no reply. So this function simulates one and passes it to the route. Returns true if it has
- * answered the call. */
+ * that does not exist. Returns true if it has answered.
+ *
+ * These routes learn from the transaction's reply that nothing changed. A dry run has no such
+ * reply, so this function builds one from the current state and passes it to the route. */
 static bool answer_if_ineffective(struct call *call, const struct request *r)
 {
     struct kv *kv = call->node->machine.kv;

@@ -18,7 +18,8 @@ struct evaluation {
     struct span environment, text;
     struct fval context; /* parsed from text */
     int64_t now_ms, began_ms, steps;
-    uint64_t generation; /* version counter of the flag set; 0 before the first step */
+    /* The version of the flag set that is being evaluated, or 0 before the first step. */
+    uint64_t generation;
     size_t at;
     unsigned tries;
     bool done, over; /* over: the result exceeds the size limit */
@@ -69,10 +70,11 @@ static bool can_share(const struct evaluation *e, bool flagd, struct span enviro
            span_equal(e->text, text);
 }
 
-/* Creates a bulk flag evaluation. `text` is the evaluation context, which the server has encoded as
- * JSON. Returns NULL if `text` exceeds the limits for a context. That can happen even though the
- * request passed validation: our encoding can be longer than the client's, and gRPC clients do not
- * send JSON. */
+/* Creates an evaluation of all flags. `text` is the evaluation context, which the server has
+ * encoded as JSON.
+ *
+ * Returns NULL if `text` exceeds the limits for a context. The request was validated already, but
+ * in the client's encoding, which may be shorter than ours or, with gRPC, not JSON at all. */
 static struct evaluation *create_evaluation(struct node *n, bool flagd, struct span environment,
                                             struct span text)
 {

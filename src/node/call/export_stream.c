@@ -10,7 +10,7 @@ struct export_stream {
     struct rest_export *text;
     bool whole; /* the pages are collected in `file` instead of being streamed */
     struct buf file;
-    bool encoding; /* waits for call_run_response_encoder */
+    bool encoding; /* a page is being encoded by call_run_response_encoder */
 };
 
 static void close_export(struct export_stream *x)
@@ -45,7 +45,8 @@ static struct export_stream *open_export(struct call *call, const struct reply *
     return x;
 }
 
-/* Adds a page to an export that is sent whole. Returns false if it has answered the call. */
+/* For an export that is not streamed, appends the next page to x->file. Returns true if more pages
+ * follow. Otherwise it sends the file or an error, and returns false. */
 static bool collect_next_page(struct export_stream *x)
 {
     struct call *call = x->call;
@@ -106,9 +107,9 @@ bool export_stream_begin(struct call *call, const struct reply *reply)
     return true;
 }
 
-/* Ends an export with an error. After the response has started, the only way to report an error is
- * to abort the stream. Data that cannot be exported is detected earlier, and gets a normal error
- * response. */
+/* Ends an export with an error. If the response has already started, all it can do is abort the
+ * stream. That does not happen for data that cannot be exported, which is detected before the
+ * response starts. */
 static void fail_export(struct export_stream *x, enum err e)
 {
     struct call *call = x->call;

@@ -140,10 +140,11 @@ static enum err open_parts(struct long_range *x, const struct request *r)
     return e;
 }
 
-/* True if a new large read must wait until a pending compaction has freed its memory. A running
- * read pins old key versions, so a series of overlapping reads could block the compaction forever.
- * The new read does not wait if the store is pinned only by something else, since waiting would not
- * help. */
+/* True if a new large read must wait for a pending compaction to free memory.
+ *
+ * A running read keeps old key versions from being freed, so an endless series of overlapping reads
+ * would block the compaction forever. If something other than these reads is blocking it, waiting
+ * would not help, and the new read starts at once. */
 static bool has_to_wait(const struct node *n)
 {
     struct kv_stats stats;
@@ -158,11 +159,12 @@ static bool has_to_wait(const struct node *n)
     return stats.pending > 0 && (!stats.pinned || n->state.serve->readings_open);
 }
 
-/* Measures the next batch of results. Returns true if more remain. */
+/* Adds the encoded size of the next batch of key-value pairs to p->size. Returns true if more pairs
+ * remain. */
 static bool measure(struct long_range *x, struct range_part *p, enum err *e)
 {
     const struct kv_range_result *r = kv_range_cursor_result(p->work);
-    if (p->measured > r->n) /* a limit truncated the result */
+    if (p->measured > r->n) /* a limit has cut the result, so measure again */
         p->measured = p->size = 0;
     size_t left = r->n - p->measured;
     size_t n = left < READING_STEP_KEYS ? left : READING_STEP_KEYS;
@@ -177,7 +179,7 @@ static bool scan_step(struct long_range *x, enum err *e)
 {
     struct range_part *p = &x->parts[x->at];
     bool more = kv_range_cursor_step(p->work, READING_STEP_KEYS);
-    /* Which pairs are within the limit is known only when the sort has finished. */
+    /* Do not measure yet. Which pairs are within the range's limit is known only after sorting. */
     if (more && p->measured > kv_range_cursor_result(p->work)->n)
         return true;
     more = measure(x, p, e) || more;

@@ -52,8 +52,8 @@ static enum err identify(struct call_request *request, struct request *who)
     struct call *call = request->call;
     const struct auth *auth = call->node->machine.auth;
     bool again = request->authenticated && auth_enabled(auth);
-    /* Reject a password that arrived while authentication was disabled, because it was never
-     * verified. */
+    /* Authentication was enabled while this request waited. Its password was never verified, so
+     * reject it. */
     if (again && call->caller.basic && !call->caller.who)
         return ERR_USER_EMPTY;
     enum err e = login_set_request_author(call, who);
@@ -167,10 +167,12 @@ static enum err authorize(struct call_request *request)
     return e;
 }
 
-/* True if the request is charged to the rate limit of the item's prefix. A CALL_ANYONE or CALL_USER
- * resource is authorized later, so it is charged only if the caller has some permission under its
- * key. Otherwise anyone could use up another team's limit. A request with credential_optional is
- * always charged, because its protocol has already authorized it. */
+/* True if the request counts against the rate limit of the item's prefix.
+ *
+ * Resources of type CALL_ANYONE and CALL_USER have not been authorized at this point. They count
+ * only if the caller has some permission under the key, because otherwise anyone could use up
+ * another team's limit. A request with credential_optional always counts, because its protocol has
+ * authorized it already. */
 static bool counts_against_prefix(const struct call_request *request, struct call_resource item)
 {
     struct node *n = request->call->node;
@@ -208,7 +210,8 @@ enum err call_rate_limit_write(struct call_request *request, const struct reques
     return request->conflicts ? ERR_OK : admit_more_keys(request->call, counted, r);
 }
 
-/* Skips the overload check, because forwarding must work while this region has no leader. */
+/* Applies only the rate limits, not the overload check, because requests must still be forwarded to
+ * other regions while this one has no leader. */
 enum err call_rate_limit_forwarded_request(struct call *call)
 {
     struct request who = { .type = REQUEST_TXN };
@@ -279,8 +282,8 @@ static bool raise_quota_alarm(struct call *call)
     n->metrics.quota_refused++;
     bool proposed = !alarm_is(&n->machine.alarms, which) &&
                     replica_propose(n, &raise, &call->waiter, 0) == ERR_OK;
-    /* Proposing the alarm must not count as having audited this call. The refused write still needs
-     * its own audit record. */
+    /* The audit record of the alarm's proposal does not cover the refused write. Clear the flag, so
+     * that the write gets its own record. */
     call->audited = false;
     return proposed;
 }
@@ -299,8 +302,9 @@ static bool refuse_over_quota(struct call *call, const struct request *r)
     return true;
 }
 
-/* True if this member built the write or checked it against guards. Other raw writes and the steps
- * of locks never wait for a turn. */
+/* True if the write depends on state that this member read, because the member built it or checked
+ * it against guards. If such a write keeps conflicting, the leader gives the member a turn
+ * (node/replica/write_turn.h). Other raw writes and the steps of locks never wait for a turn. */
 static bool is_planned(const struct call *call, const struct request *r)
 {
     bool keys = r->type == REQUEST_TXN || r->type == REQUEST_PUT || r->type == REQUEST_DELETE;
@@ -329,9 +333,9 @@ static enum err propose(struct call *call, const struct request *r)
         return ERR_OK;
     if (r->type == REQUEST_COMPACT && r->compact.physical)
         call_await_physical_compaction(call);
-    /* Attach the compares that protect the guard check only now that the write is known to stay in
-     * this region. They contain local revisions, which would mean nothing to a region that the
-     * write is forwarded to. */
+    /* `fence` holds the compares that fail if the guard check has become outdated. Attach it only
+     * now that the write is known to stay in this region, because its revisions would mean nothing
+     * in another region. */
     if (fence) {
         fenced = *r;
         fenced.fence = fence;
@@ -380,7 +384,8 @@ void call_commit(struct call_request *request, const struct request *r)
         write.auth_revision = request->auth_revision;
     if (r->auth_revision != REQUEST_BY_NODE || (request->user.len && !request->keeps_author))
         write.author = request->user;
-    /* All writes that put the fence key conflict with each other, so they share one queue. */
+    /* Choose the retry queue by the key of the first compare. Writes that put the fence key all
+     * conflict with each other, so they use that key's queue. */
     if (r->type == REQUEST_TXN && r->txn.n_compares && !request->queue_next)
         request->queue =
             hash_bytes(machine_puts_fence(r) ? keys_prefix(KEYS_FENCE) : r->txn.compares[0].key, 0);
@@ -415,8 +420,9 @@ enum err call_commit_pipelined_txn(struct call_request *request, const struct kv
     return e == ERR_OK ? replica_propose(call->node, &r, &call->waiter, 0) : e;
 }
 
-/* Retries a write whose compare failed. This member has applied the conflicting write, so the retry
- * sees it. The first retry usually succeeds, and therefore skips the retry queue. */
+/* Retries a write whose compare failed. By now this member has applied the conflicting write, so
+ * the retry is planned from newer state. The first retry usually succeeds, so it runs at once.
+ * Later ones wait in a retry queue. */
 static void retry(struct call_request *request)
 {
     if (!call_begin_retry(request->call, ++request->conflicts)) {
@@ -491,8 +497,8 @@ static void on_read_index(struct call *call, enum err e)
         call_refuse(request, e);
 }
 
-/* Discards the call's read index, so that a strict request waits for a new one. This includes a
- * request with a maximum staleness, which becomes strict once that limit is exceeded. */
+/* Makes the request wait for a new read index, if it is strict. The same goes for a request with a
+ * maximum staleness, because it becomes strict once that limit is exceeded. */
 static void expire_read_index(struct call_request *request)
 {
     if (request->consistency == CALL_STRICT || request->call->bounded)
@@ -526,8 +532,8 @@ void call_suspend(struct call_request *request, int64_t timeout_ms)
 
 void call_resume(struct call_request *request)
 {
-    /* A request that is woken by a committed change needs no new read index to stay linearizable.
-     * But if there is no leader, the cause was not a commit, so require a new read index. */
+    /* A waiting request is normally woken by a committed change, and stays linearizable without a
+     * new read index. If there is no leader, something else has woken it, so it needs a new one. */
     if (request->stage == CALL_WAITING && !replica_leader_id(request->call->node))
         expire_read_index(request);
     if (request->stage == CALL_RUNNING || request->stage == CALL_WAITING)
@@ -620,7 +626,8 @@ void call_submit(struct call *call, struct call_request *request)
     CHECK(request->ops && request->ops->run && !request->call);
     request->call = call;
     request->timer = (struct loop_timer){ .callback = on_timer, .context = request };
-    /* A nested request skips the read index if its parent has given up waiting for one. */
+    /* If this request is nested in one that has given up waiting for a read index, do not wait
+     * again. */
     if (call->work->ops == &busy_ops)
         request->barrier_skipped = ((struct call_request *)call->work)->barrier_skipped;
     call->writes |= request->writes;
@@ -665,8 +672,8 @@ static void submit_barrier(struct call *call, struct call_request *request,
 {
     struct request who = { .type = REQUEST_TXN };
     *request = (struct call_request){ .ops = ops, .consistency = CALL_STRICT, .unmetered = true };
-    /* Require a valid credential after the wait only if the caller has one now. This catches a
-     * revocation during the wait, and still lets other callers reach public routes. */
+    /* If the caller has a valid credential now, it must still be valid after the wait, so that a
+     * revocation is noticed. A caller without one may be using a public route, so let it pass. */
     request->credential_optional = login_set_request_author(call, &who) != ERR_OK;
     call_submit(call, request);
 }
@@ -703,9 +710,12 @@ static void run_held_messages(struct call_request *request)
         call_gateway_resume(call);
 }
 
-/* True if the gRPC call must wait for a read index. Watches, flagd streams, snapshots and Status
- * use this member's state directly, and wait if the consistency level asks for it. Status ignores
- * the level "home", which clients may send with every call to have their writes forwarded. */
+/* True if the gRPC call must wait for a read index before it starts. This concerns watches, flagd
+ * streams, snapshots and Status, which use this member's state directly. They wait if the client's
+ * consistency level requires it.
+ *
+ * Status does not wait for the level "home", because clients may send that with every call only to
+ * have their writes forwarded. */
 static bool method_needs_barrier(const struct call *call)
 {
     enum grpc_kind kind = call->method->kind;
@@ -800,9 +810,11 @@ static enum err store_check_stalled(struct call *call, const struct request *r)
     return local || r->type == REQUEST_WATCH_ADD ? ERR_UNHEALTHY : ERR_OK;
 }
 
-/* Validates a store request, and authorizes it unless that can wait until it is read or applied.
- * Anonymous requests, and writes in a single-server cluster, are always authorized here. Errors
- * follow etcd's order: invalid keys, then permissions, then all other validation. */
+/* Validates a request to the store. Authorization is usually left to the state machine, when the
+ * request is read or applied. It is always done here for anonymous requests, and for writes in a
+ * single-server cluster.
+ *
+ * Errors are reported in etcd's order: invalid keys, then permissions, then all others. */
 static enum err store_authorize(struct call *call, const struct request *r)
 {
     struct node *n = call->node;
@@ -846,8 +858,9 @@ static void store_read(struct call *call, const struct request *r, struct span m
         store_barrier(call, message);
 }
 
-/* Starts a write to the store. A raw write is checked against the guards on this member, which must
- * first have applied every guard and reference committed before the write arrived. */
+/* Starts a write to the store. A raw write that a guard could cover is checked on this member, so
+ * the member first waits for a read index. It has then applied every guard and reference that was
+ * committed before the write arrived. */
 static void store_write(struct call *call, const struct request *r, struct span message)
 {
     struct node *n = call->node;
@@ -860,8 +873,9 @@ static void store_write(struct call *call, const struct request *r, struct span 
         call_propose(call, r);
 }
 
-/* Starts a membership change. It bypasses the credential recheck of ordinary proposals, so it waits
- * for a read index first if the credential needs that recheck. */
+/* Starts a membership change. An ordinary proposal may wait for a read index and then check its
+ * credential again, in case it was revoked. A membership change does not take that path, so it
+ * waits here if its credential needs the check. */
 static void change_members(struct call *call, const struct request *r, struct span message)
 {
     if (login_needs_credential_recheck(call)) {

@@ -13,8 +13,8 @@ enum {
     COARSE_FROM_US = 100000,
 };
 
-/* Returns the time for measuring a request. This runs twice for every request, so it uses the
- * cheaper, less precise clock if --slow-request-us is large enough. */
+/* Reads the clock for timing a request. Every request does so twice, so the cheaper, coarse clock
+ * is used if --slow-request-us is large enough for its precision not to matter. */
 static int64_t clock_us(const struct call *call)
 {
     return call->node->params.slow_request_us >= COARSE_FROM_US ? loop_coarse_clock_us()

@@ -61,7 +61,7 @@ bool txn_result_is_too_large(const struct kv *kv, const struct kv_txn_result *re
     return exceeded;
 }
 
-/* Runs only the ranges of the branches that the transaction would take. */
+/* Executes the ranges that the transaction would execute, and skips its writes. */
 static struct kv_txn_result *read_ranges(const struct kv *kv, const struct kv_txn *txn,
                                          struct arena *arena)
 {
