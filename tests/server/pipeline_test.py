@@ -8,7 +8,8 @@ import time
 import pytest
 
 from lib.discovery import SECONDS, DiscoveryTest, b64
-from lib.node import wait_until
+from lib.node import free_port, wait_until
+from lib.vault_servers import Client
 from lib.web import curl
 
 EUREKA = {"instance": {"app": "PAY", "instanceId": "p1", "hostName": "h", "ipAddr": "127.0.0.1",
@@ -33,7 +34,8 @@ READS = ["kv/a", "kv/?keys", "session/list", "event/list", "health/service/pay",
 class AuditTest(DiscoveryTest):
     def setUp(self):
         self.log = os.path.join(self.enterContext(tempfile.TemporaryDirectory()), "audit.log")
-        self.args = ("--audit-log", self.log)
+        self.vault_port = free_port()
+        self.args = ("--audit-log", self.log, "--vault-listen", "127.0.0.1:%d" % self.vault_port)
         super().setUp()
 
     def refusals(self):
@@ -58,6 +60,17 @@ class AuditTest(DiscoveryTest):
         self.assertEqual([(line["door"], line["user"], line["result"]) for line in lines],
                          [(write[0], "ann", "permission_denied") for write in WRITES + more])
         self.assertEqual(lines[0]["asked"], ["confman/kv/a"])
+
+    def test_a_search_by_user_finds_the_requests_of_its_vault_tokens(self):
+        self.enable_auth()
+        ann = Client(self.vault_port, self.add_reader("ann", "confman/"))
+        child = ann.login("token/create", policies=["ann"], display_name="other")
+        self.assertEqual(child.ask("PUT", "sys/policy/p", {"policy": "#"})[0], 403)
+        self.assertEqual([(line["user"], line["token_owner"]) for line in self.refusals()],
+                         [("vault:token-other:ann", "ann")])
+        for user, found in (("ann", True), ("root", False), ("", False)):
+            records = self.must("GET", "/v1/audit?user=" + user)["items"]
+            self.assertEqual(any("token_owner" in record for record in records), found, user)
 
     def test_a_refused_session_leaves_no_lease(self):
         session = self.must("PUT", "session/create")["ID"]
@@ -226,6 +239,19 @@ class RateTest(DiscoveryTest):
         self.must("GET", "/v1/config")
         for path in ("/v1/config", "kv/?keys", "catalog/services"):
             self.assert_limited("GET", path, token=narrow)
+
+    def test_a_request_for_two_prefixes_uses_up_only_the_permitted_one(self):
+        self.enable_auth()
+        base = "confman/config/default/"
+        other = self.add_reader("other", base + "other/", base + "application/")
+        self.must("PUT", "/v1/config/team/a", {"value": 1})
+        self.must("PUT", "/v1/quotas/prefix/%steam/" % base, {"rate": 1, "burst": 1})
+        changes = {"changes": [{"key": key, "value": 2} for key in ("other/a", "team/a")]}
+        for request in [("GET", "/spring/team/default", None), ("POST", "/v1/txn", changes),
+                        ("GET", "/spring/other,team/default", None),
+                        ("POST", "/v1/drafts", changes)] * 3:
+            self.assertEqual(self.call(*request, other)[0], 403, request)
+        self.must("GET", "/v1/config/team/a")
 
     def test_a_lock_is_released_over_the_rate(self):
         session = self.must("PUT", "session/create")["ID"]

@@ -89,9 +89,8 @@ static bool may_read_part(struct node *n, struct span user, const struct kv_rang
 }
 
 /* Predicts whether a request that is authorized after admission will be denied. */
-static bool will_be_denied(const struct call *call, const struct request *r)
+static bool will_be_denied(struct node *n, const struct request *r)
 {
-    struct node *n = call->node;
     if (names_election(r)) {
         struct span prefix = ARENA_JOIN(&n->turn, r->election.name, SPAN("/"));
         return authorize_user_for_resource(
@@ -101,24 +100,33 @@ static bool will_be_denied(const struct call *call, const struct request *r)
     if (r->type == REQUEST_PROCLAIM)
         return authorize_user_for_resource(
                    n, r->author, call_acl_resource_for_key(CALL_PUT, r->election.key)) != ERR_OK;
-    if (r->type == REQUEST_WATCH_ADD || machine_permits(&n->machine, r) == ERR_OK)
-        return false;
-    if (!call->rest && !call_flagd(call))
-        return true;
-    /* Outside etcd's API, a read can be answered with the part that the caller may read. */
-    for (size_t i = 0; r->type == REQUEST_TXN && i < r->txn.n_success; i++)
-        if (r->txn.success[i].type == KV_OP_RANGE &&
-            may_read_part(n, r->author, &r->txn.success[i].range))
-            return request_writes(r);
-    return r->type != REQUEST_RANGE || !may_read_part(n, r->author, &r->range);
+    return r->type != REQUEST_WATCH_ADD && machine_permits(&n->machine, r) != ERR_OK;
 }
 
-/* A denied request counts against no prefix, or anyone could use up another team's rate. */
+static void add_key_if_readable(struct rated_keys *keys, struct node *n, struct span user,
+                                const struct kv_range *range)
+{
+    if (may_read_part(n, user, range))
+        add_key(keys, range->key);
+}
+
+/* A request counts against no prefix that its caller has no permission for, or anyone could use up
+ * another team's rate. */
 static struct rated_keys keys_to_charge(const struct call *call, const struct request *r)
 {
-    struct rated_keys keys = keys_of(call->node, r);
-    if (keys.n && will_be_denied(call, r))
-        keys.n = 0;
+    struct node *n = call->node;
+    struct rated_keys keys = keys_of(n, r);
+    if (!keys.n || !will_be_denied(n, r))
+        return keys;
+    keys.n = 0;
+    if ((!call->rest && !call_flagd(call)) || request_writes(r))
+        return keys;
+    /* Outside etcd's API, a read can be answered with the part that the caller may read. */
+    if (r->type == REQUEST_RANGE)
+        add_key_if_readable(&keys, n, r->author, &r->range);
+    for (size_t i = 0; r->type == REQUEST_TXN && i < r->txn.n_success; i++)
+        if (r->txn.success[i].type == KV_OP_RANGE)
+            add_key_if_readable(&keys, n, r->author, &r->txn.success[i].range);
     return keys;
 }
 

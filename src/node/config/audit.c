@@ -154,6 +154,8 @@ static struct audit_note *note_begin(struct call *call, const struct request *r)
     struct audit_note *note = note_open(call->node, protocol_of(call), from,
                                         for_him ? principal_name(call->caller.who) : r->author);
     jsonw_put_text(&(struct jsonw){ &note->text, true }, "request_id", call_request_id(call));
+    if (call->token_owner)
+        jsonw_put_text(&(struct jsonw){ &note->text, true }, "token_owner", *call->token_owner);
     note->caller_bytes = note->text.len;
     return note;
 }

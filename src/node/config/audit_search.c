@@ -41,7 +41,8 @@ static bool any_starts(const struct jdoc *list, struct span prefix)
 
 static bool matches(const struct audit_query *q, const struct jdoc *line)
 {
-    if (q->has_user && !span_equal(jdoc_get_text(line, "user"), q->user))
+    bool owns_token = q->user.len && span_equal(jdoc_get_text(line, "token_owner"), q->user);
+    if (q->has_user && !owns_token && !span_equal(jdoc_get_text(line, "user"), q->user))
         return false;
     return !q->prefix.len || span_starts(jdoc_get_text(line, "key"), q->prefix) ||
            any_starts(jdoc_member(line, SPAN("put")), q->prefix) ||

@@ -118,11 +118,11 @@ static struct span token_user_name(struct vault_work *w, const struct bearer_tok
                                 basename(arena_text(w->arena, t->role.len ? t->role : t->user))));
 }
 
-/* Counts a token with its own policies against the rate limit of the login that it descends from.
- * Its creator chooses the token's name, and could otherwise escape the limit by creating tokens. */
+/* Records the login that a token with its own policies descends from. The token's creator chooses
+ * its name, and could otherwise escape rate limits and audit searches by creating tokens. */
 static void set_token_owner(struct vault_work *w, const struct bearer_token *t)
 {
-    if (!t->chosen || w->call->token_owner || !limit_rates(w->node->machine.limit))
+    if (!t->chosen || w->call->token_owner)
         return;
     struct bearer_token login = *t;
     for (int i = 0; !t->user.len && i <= CLIENT_TOKEN_GENERATIONS_MAX; i++)
