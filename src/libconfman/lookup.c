@@ -8,9 +8,7 @@
 struct lookup {
     struct monitor *monitor;
     struct tcp_address name;
-    /* A host name lookup that runs on its own thread. The client and that thread share this struct,
-     * and whichever finishes last frees it. */
-    struct lookup_result result;
+    struct lookup_result result; /* belongs to the thread until `done` is set */
     /* Protected by the monitor: */
     struct loop *loop; /* the loop to wake; NULL once the client has closed the lookup */
     bool done;

@@ -47,9 +47,7 @@ struct seat {
 /* Counters that application threads update while they pick an instance. To avoid contention, each
  * set (stripe) has its own cache line and is usually used by one thread. */
 struct stripe {
-    /* A set of counters that application threads update when they pick an instance. A service has
-     * several such sets (stripes) to avoid contention. Each has its own cache line, and is usually
-     * used by one thread. */
+    /* Number of threads that use this counter set and are reading a load-balancing table now. */
     _Alignas(BALANCE_CACHE_LINE) _Atomic int32_t inside;
     /* This stripe's share of the service's calls in flight (`calls`) and retries in flight
      * (`again`). */

@@ -51,8 +51,10 @@ void service_set_mesh_policy(struct confman_service *s, const struct jdoc *told)
 {
     static const enum balance_policy ways[] = { [MESH_PICK_LEAST] = BALANCE_LEAST,
                                                 [MESH_PICK_ROUND] = BALANCE_ROUND,
-                                                /* Applies the mesh policy that the server has sent.
-                                                 * The application's own options override it. */
+                                                /* Treat the mesh's hash-based balancing as
+                                                 * least-loaded. Hashing works only if the
+                                                 * application passes a hash with each call, so the
+                                                 * application has to enable it itself. */
                                                 [MESH_PICK_HASH] = BALANCE_LEAST };
     struct service_mesh_policy *old = s->policy, *p = read_policy(s, told);
     const struct mesh_traffic *t = &p->traffic;

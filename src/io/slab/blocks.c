@@ -9,9 +9,7 @@ enum { HEADER_BYTES = 16, BLOCK_MIN = 64, RELEASE_FROM_BYTES = 16 << 10 };
 
 /* The header of a block. Each area ends with a sentinel header that is never free. */
 struct block {
-    /* The header of a block of memory. A last header, which is never marked free, ends each area of
-     * blocks. */
-    uint32_t size, before;
+    uint32_t size, before; /* sizes of this block and the previous one (or 0), including headers */
     bool free, resident;
     struct block *next, *prev; /* free list links; in an allocated block the object starts here */
 };

@@ -11,9 +11,7 @@ enum { MAPPING_SLABS = 512, MAPPING_BYTES = (MAPPING_SLABS + 1) * SLAB_BYTES };
 struct slab {
     /* Links in the list of slabs with free slots; back is NULL while the slab is full. */
     struct slab *next, **back;
-    /* `live` is the number of allocated objects. `unused` is the offset from which the slab has
-     * never been allocated. */
-    void *freed;
+    void *freed; /* free list; each free object holds the address of the next */
     /* live: number of allocated objects. unused: offset of the first byte that was never
      * allocated. */
     uint32_t live, unused;

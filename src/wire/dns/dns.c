@@ -16,14 +16,11 @@ enum {
     RECORD_BYTES = 10, /* type, class, TTL, length */
     OPT_BYTES = 11,    /* an OPT record without options */
     OPTION_BYTES = 4,  /* code, length */
-    /* An EDNS option that marks the queries that confman forwards, so that a forwarding loop is
-     * detected. It has no data, and its code is in the range for local use (RFC 6891 9). */
-    OPTION_SUBNET = 8,
+    OPTION_SUBNET = 8, /* RFC 7871 6 */
     /* Marks a query that we have forwarded. The option has no data, and its code is from the range
      * for local use (RFC 6891 9). */
     OPTION_FORWARDED = 65301,
-    /* The UDP payload size that we advertise with EDNS. It is larger than any query. */
-    SUBNET_BYTES = 4,
+    SUBNET_BYTES = 4,            /* family, source and scope */
     ADVERTISED_UDP_BYTES = 1232, /* UDP payload size that we advertise; no query is this long */
 };
 
