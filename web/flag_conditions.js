@@ -20,6 +20,16 @@ export const validate = (form) => {
     form.querySelector(":is(input, select, textarea):invalid")
   );
   if (!bad) return true;
+  showReason(bad);
+  bad.focus();
+  return false;
+};
+
+/**
+ * Shows below an invalid input why it is invalid, until the user edits it.
+ * @param {HTMLInputElement} bad
+ */
+export const showReason = (bad) => {
   const reason = h(
     "p",
     { class: "hint bad reason", role: "alert" },
@@ -32,8 +42,6 @@ export const validate = (form) => {
   bad.addEventListener("input", () => (reason.remove(), bad.removeAttribute("aria-invalid")), {
     once: true,
   });
-  bad.focus();
-  return false;
 };
 
 /**

@@ -1,7 +1,7 @@
 // The "Who gets it" form, which edits a flag's variants, schedule, prerequisites and steps.
 import { h, button, dialog, field, icon, localTime } from "./dom.js";
 import { aboutFields } from "./flag_about.js";
-import { conditions, jsonInput, newCondition, valuesInput } from "./flag_conditions.js";
+import { conditions, jsonInput, newCondition, showReason, valuesInput } from "./flag_conditions.js";
 import {
   defaultOf,
   people,
@@ -9,6 +9,7 @@ import {
   percentOf,
   planOf,
   resplit,
+  resplitError,
   shareOf,
   splitOf,
   toneOf,
@@ -229,6 +230,19 @@ export class FlagForm {
     );
   }
   /**
+   * Marks the input as invalid if the split cannot hold the percentages. The reason is shown at
+   * once, because an edit that changes no weight has no Review button.
+   * @param {HTMLInputElement} box
+   * @param {import("./flag_model.js").Split} split @param {number[]} percents
+   */
+  checkPercents(box, split, percents) {
+    const error = resplitError(this.d, split, percents);
+    box.setCustomValidity(error);
+    box.removeAttribute("aria-invalid");
+    box.closest(".line")?.parentNode?.querySelector(":scope > .reason")?.remove();
+    if (error) showReason(box);
+  }
+  /**
    * Returns the select for a step's result and, for a split, the inputs for its percentages.
    * @param {any} result @param {(result: any) => any} assign
    */
@@ -257,7 +271,8 @@ export class FlagForm {
     const oninput = () => {
       const percents = boxes.map((x) => Number(x.value)),
         sum = Number(percents.reduce((a, b) => a + b).toFixed(2));
-      boxes[0].setCustomValidity(sum === 100 ? "" : `The shares add up to ${sum}%, not 100%.`);
+      this.checkPercents(boxes[0], split, sum === 100 ? percents : []);
+      if (sum !== 100) boxes[0].setCustomValidity(`The shares add up to ${sum}%, not 100%.`);
       set(resplit(this.d, split, percents));
     };
     return [
@@ -339,12 +354,17 @@ export class FlagForm {
     const was = before ? percentOf(before, on) : null,
       mark = chip(`was ${was}%`, "warn");
     const compare = () => (mark.hidden = was === null || was === Number(box.value));
+    /** @param {{value: string}} source */
+    const percentsOf = ({ value }) =>
+      split.parts.map(([name]) => (name === on ? Number(value) : 100 - Number(value)));
+    /** Returns the percentage nearest to the slider's position that the split can hold. */
+    const nearest = () =>
+      percentOf(splitOf(resplit(this.d, split, percentsOf(range))) || split, on);
     box.oninput = range.oninput = (e) => {
-      if (e.target === range) box.value = range.value;
+      if (e.target === range) box.value = String(nearest());
       else range.value = box.value;
-      const percents = split.parts.map(([name]) =>
-        name === on ? Number(box.value) : 100 - Number(box.value),
-      );
+      const percents = percentsOf(box);
+      this.checkPercents(box, split, percents);
       // At 100%, use a plain variant: unlike a split, it also applies without a user ID.
       const plain = !split.by.length && !this.d.bucketing && split.parts[percents.indexOf(100)];
       this.plan.rest = !plain

@@ -142,6 +142,21 @@ export const resplit = (d, { by, parts, total }, percents) => {
   return { fractional: [...by, ...parts.map(([name], i) => [name, fitting[i]])] };
 };
 
+/**
+ * Returns why the split cannot hold these percentages, or "" if it can. Unleash's hashes have one
+ * bucket per unit of the total weight, so each share must be a whole number of buckets.
+ * @type {(d: any, split: Split, percents: number[]) => string}
+ */
+export const resplitError = (d, split, percents) => {
+  const step = 100 / split.total;
+  const fits = percents.every((x) => Math.abs(x - Math.round(x / step) * step) < 0.005);
+  return fits || !/^unleash/.test(hashOf(d))
+    ? ""
+    : `With Unleash bucketing and weights that add up to ${split.total}, a percentage must be a ` +
+        `multiple of ${shareOf(split, 1)}%. You can change the weights in the JSON tab, ` +
+        `but another total reassigns users.`;
+};
+
 /** @type {(users: string[]) => any} */
 export const people = (users) => ({ in: [{ var: USER }, users] });
 /** @type {(when: any) => string[] | null} */

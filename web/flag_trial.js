@@ -66,8 +66,19 @@ const probeOf = (d) => {
   };
 };
 
-/** @type {(d: any, answer: any, step: string, user: string, unmet: any[]) => any} */
-const explanation = (d, answer, step, user, unmet) => {
+/**
+ * Returns the attribute that a split hashes, or "" if it hashes the result of another rule.
+ * @type {(split: import("./flag_model.js").Split) => string}
+ */
+const attributeOfSplit = ({ by }) => {
+  const [name] = by.length ? [by[0]?.var].flat() : [USER];
+  return typeof name === "string" ? name : "";
+};
+
+/**
+ * @type {(d: any, answer: any, step: string, typed: Record<string, string>, unmet: any[]) => any}
+ */
+const explanation = (d, answer, step, typed, unmet) => {
   if (answer.errorCode === "TARGETING_KEY_MISSING")
     return hint("Enter a user ID: the percentage depends on it.");
   if (answer.errorCode) return h("p", { class: "problem" }, sentence(answer.errorDetails));
@@ -77,6 +88,8 @@ const explanation = (d, answer, step, user, unmet) => {
   const { steps, rest } = planOf(d),
     at = step === "rest" ? steps.length : Number(step);
   const split = splitOf(steps[at] ? steps[at].then : rest);
+  const by = split ? attributeOfSplit(split) : "",
+    needed = by === USER ? "a user ID" : by ? `the attribute ${by}` : "a value from its rule";
   const lines =
     step === "none"
       ? [
@@ -101,10 +114,10 @@ const explanation = (d, answer, step, user, unmet) => {
             ),
           split
             ? answer.reason === "DEFAULT"
-              ? reason(false, "The split needs a user ID, so the default applies")
+              ? reason(false, `The split needs ${needed}, so the default applies`)
               : reason(
                   true,
-                  `${user || "The user"} is in the ` +
+                  `${typed[by] || "The user"} is in the ` +
                     `${percentOf(split, answer.variant)}% share of “${answer.variant}”`,
                 )
             : step === "rest" &&
@@ -184,7 +197,7 @@ export function trial(name, environment, lookUp, mark) {
           .map((x) => firstUnmet(x.when, url)),
       );
       if (mine !== asked) return;
-      refill(result, explanation(d, answer, probe.variant, typed[USER], unmet));
+      refill(result, explanation(d, answer, probe.variant, typed, unmet));
       mark(Object.keys(context()).length ? probe.variant : "none");
     } catch (e) {
       // Trying an edited definition requires read permission on all flags. The published definition

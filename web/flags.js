@@ -49,6 +49,7 @@ import {
 import { publishNow, publishOrReview } from "./publish.js";
 import { canFlag, canFlags, may } from "./rights.js";
 import { rollback } from "./rollback.js";
+import { activeRollouts } from "./rollout_marks.js";
 import { urlOf } from "./store.js";
 import { importFile } from "./transfer.js";
 import { address } from "./view.js";
@@ -64,6 +65,15 @@ const KINDS = {
 
 const switching = new Set(); // so that a double click does not open two reviews
 
+// Returns a sentence about the rollout that switching the flag off ends, or "" if there is none.
+async function describeEndedRollout(name, environment) {
+  const isThisFlag = (x) => x.kind === "flag" && x.key === name && x.environment === environment;
+  const rollout = (await activeRollouts())?.find(
+    (x) => x.state !== "waiting" && x.changes.some(isThisFlag),
+  );
+  return rollout ? ` This ends rollout ${rollout.id}, and Undo does not restart it.` : "";
+}
+
 export async function switchFlag(store, name, environment) {
   const what = `${name} in ${environment}`;
   if (switching.has(what)) return;
@@ -72,10 +82,12 @@ export async function switchFlag(store, name, environment) {
   switching.add(what);
   const item = store.item(name, environment, { type: "json", value });
   item.rebased = (mine, _, now) => (isOn(mine) === isOn(now) ? now : switched(now));
+  const said = `${name} is ${state} in ${environment}.`;
   await publishOrReview(item, {
     verb: `Switch ${state}`,
     what,
-    said: `${name} is ${state} in ${environment}.`,
+    // Only the toast waits for the list of rollouts, so a slow read cannot delay a kill switch.
+    said: isOn(value) ? said : describeEndedRollout(name, environment).then((x) => said + x),
   })
     .finally(() => switching.delete(what))
     .catch(complain);

@@ -225,12 +225,12 @@ const localWarning = (done) => done.warning && `The flag is ${done.warning}.`;
 
 /**
  * Publishes without a review, as a switch does. If the server refuses, the review opens.
- * @param {Item[]} items @param {string} said
+ * @param {Item[]} items @param {string | Promise<string>} said
  */
 export async function publishNow(items, said, undoable = true) {
   try {
     const done = await transact(items, {});
-    note(localWarning(done) || said, undoable ? undoing(items, done) : undefined);
+    note(localWarning(done) || (await said), undoable ? undoing(items, done) : undefined);
     return done;
   } catch (e) {
     if (!e.status) throw e;
@@ -241,7 +241,7 @@ export async function publishNow(items, said, undoable = true) {
 /**
  * Publishes one item at once if it affects nothing else. Otherwise the review opens.
  * @param {Item} item
- * @param {{said: string, verb: string, what: string}} words as for the review
+ * @param {{said: string | Promise<string>, verb: string, what: string}} words as for the review
  */
 export async function publishOrReview(item, words) {
   const plan = await transact([item], { dry_run: "true" }).catch((e) =>
@@ -286,7 +286,7 @@ export function reasonsOf(e) {
  * @param {Item[]} of.items
  * @param {string} [of.verb]
  * @param {string} [of.what] is named in the title
- * @param {string} [of.said] the toast afterwards
+ * @param {string | Promise<string>} [of.said] the toast afterwards
  * @param {string} [of.summary]
  * @param {string} [of.reason] is filled in at first
  * @param {() => void} [of.check] throws if the items must no longer be published
@@ -361,7 +361,8 @@ export function review({
     howField.hidden = !canRollOut(items);
     whenField.hidden = Boolean(how.value || consent.now);
     atField.hidden = options.hidden || whenField.hidden || !when.value;
-    go.textContent = !direct ? "Propose" : atField.hidden ? verb : "Schedule";
+    const action = how.value ? "Roll out…" : atField.hidden ? verb : "Schedule";
+    go.textContent = direct ? action : "Propose";
     const proposal = verb === "Publish" ? "Propose" : `Propose to ${verb.toLowerCase()}`,
       title = `${direct ? verb : proposal} ${subject}?`;
     go.form.querySelector("h2").textContent = go.closest("dialog").ariaLabel = title;
@@ -495,7 +496,7 @@ export function review({
     const version = total === 1 && done.items?.[0]?.version;
     note(
       localWarning(done) ||
-        said ||
+        (await said) ||
         (version
           ? `${subject} is published as version ${version}.`
           : `${plural(done.changed, "change")} published.`),

@@ -1,6 +1,6 @@
 // Flags as forms.
 const assert = require("node:assert");
-const { accessible, api, close, open } = require("./browser.js");
+const { accessible, api, becomes, close, open } = require("./browser.js");
 
 const ON_OFF = { variants: { on: true, off: false }, defaultVariant: "off" };
 const stored = async (path) => (await api("GET", `flags/${path}`)).definition;
@@ -264,12 +264,64 @@ module.exports = {
     const results = () => Promise.all(users.map((x) => variant("modulus", x)));
     const before = await results();
     for (const name of "abc") await page.enter(`Share of ${name}`, "33.333");
+    await page.see("a percentage must be a multiple of 1%.");
+    for (const name of "abc") await page.enter(`Share of ${name}`, name === "b" ? "34" : "33");
+    assert.strictEqual(await page.getByText("must be a multiple").count(), 0);
     await page.publish();
     await page.see("published as version 2");
     const moved = (await results()).filter((x, i) => x !== before[i]).length;
     assert.ok(moved < 3, `${moved} users moved`);
     await close(page);
     await api("DELETE", "flags/modulus");
+  },
+
+  async flags_refuse_a_percentage_that_an_unleash_split_cannot_hold() {
+    const targeting = (off, on) => ({ fractional: Object.entries({ off, on }) });
+    const flag = { ...ON_OFF, bucketing: "unleash", targeting: targeting(1, 2) };
+    const page = await opened("thirds", flag);
+    const reason = page.getByText("a percentage must be a multiple of 33.3333%.");
+    for (const percent of ["70", "40"]) {
+      await page.enter("Percentage", percent);
+      await reason.waitFor();
+      await page.keys("Control+s");
+      await reason.waitFor();
+      assert.strictEqual(await page.locator("dialog[open]").count(), 0);
+    }
+    await page.enter("Percentage slider", "40");
+    assert.strictEqual(await page.field("Percentage").inputValue(), "33.3333");
+    assert.strictEqual(await reason.count(), 0);
+    await page.publish();
+    await page.see("published as version 2");
+    assert.deepStrictEqual((await stored("thirds")).targeting, targeting(2, 1));
+    await close(page);
+    await api("DELETE", "flags/thirds");
+  },
+
+  async flags_name_the_attribute_of_a_split() {
+    const targeting = { fractional: [{ var: "org" }, ["on", 100], ["off", 0]] };
+    const page = await opened("by-org", { ...ON_OFF, targeting });
+    await page.see("The split needs the attribute org, so the default applies");
+    await page.enter("User ID", "ann");
+    await page.enter("org", "acme");
+    await page.see("acme is in the 100% share");
+    await close(page);
+    await api("DELETE", "flags/by-org");
+  },
+
+  async flags_say_that_switching_off_ends_a_rollout() {
+    await api("PUT", "flags/halted", ON_OFF);
+    const { id } = await api("POST", "rollouts", {
+      changes: [{ kind: "flag", key: "halted", value: { ...ON_OFF, defaultVariant: "on" } }],
+      waves: [{ percent: 50 }],
+      gates: [{ person: 1 }],
+    });
+    const page = await open("#/flag?environment=default&name=halted");
+    await page.see(`Rollout ${id} is changing this flag`);
+    await page.hit("halted in default", "switch");
+    await page.see(`halted is off in default. This ends rollout ${id}`);
+    await becomes(async () => (await api("GET", `rollouts/${id}`)).state, "undone");
+    await close(page);
+    await api("DELETE", "flags/halted");
   },
 
   async flags_report_a_split_that_evaluation_ignores() {

@@ -94,7 +94,7 @@ module.exports = {
     await page.see("cannot be rolled out as it is");
     await inspect(page, "review-rollout");
     await page.hit("Copy it unchanged, then roll out");
-    await page.confirm("Switch on");
+    await page.confirm("Roll out…");
     await page.see("Each wave is watched");
     assert.deepStrictEqual(await flagIn("ro-a", "ro-prod"), off);
     await close(page);

@@ -72,7 +72,7 @@ module.exports = {
     await page.hit("Delete…");
     await page.hit("Delete it anyway", "checkbox");
     await page.choose("How", "In waves");
-    await page.confirm("Delete");
+    await page.confirm("Roll out…");
     await start();
     const changes = [{ key: "waived/host", op: "delete" }];
     const { id } = await api("POST", "drafts?force=true", { title: "Waived", changes });
