@@ -36,6 +36,14 @@ export const health = {
   waiting: {},
 };
 
+/**
+ * The session that the last check found to have ended.
+ * @type {object | null}
+ */
+let endedSession = null;
+/** Returns the user who is signed in, or null if there is none or the session has ended. */
+export const signedInUser = () => (endedSession === who() ? null : who().user);
+
 /** @type {(problems: Problem[]) => number} */
 export const countProblems = (problems) => problems.reduce((n, p) => n + (p.count || 1), 0);
 
@@ -86,6 +94,7 @@ async function check(views) {
   /** @type {(more: Problem[]) => void} */
   const announce = (more) => {
     if (session !== who()) return; // the answers belong to the previous session
+    endedSession = signedOut ? session : null;
     const all = [...findings(report, clients, reachable, signedOut), ...more];
     const problems = ["bad", "warn", "hold"].flatMap((tone) => all.filter((p) => p.tone === tone));
     const notes = [...all.filter((p) => p.tone === "idle"), ...gaps(report)];

@@ -1,6 +1,6 @@
 // The frame: opens the view that the address names, and handles Back, the session and the keyboard.
 import { h, ago, clock, complain, dialog } from "./dom.js";
-import { health, onHealth, recheck, watchHealth } from "./health.js";
+import { health, onHealth, recheck, signedInUser, watchHealth } from "./health.js";
 import { comeBack, login, logout, onAge, onSession, refresh, renew, who } from "./http.js";
 import { drawNavigation, side, tabbar } from "./navigation.js";
 import { empty, facts, phone } from "./parts.js";
@@ -66,7 +66,7 @@ addEventListener(
 );
 
 async function session() {
-  if (who().user) await logout().then(refresh).catch(complain);
+  if (signedInUser()) await logout().then(refresh).catch(complain);
   else if (who().authentication) await login("");
   else location.hash = "#/access";
 }

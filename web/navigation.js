@@ -1,6 +1,6 @@
 // The side bar, and the bottom tab bar on phones.
 import { h, button, count, icon } from "./dom.js";
-import { countProblems, health, recheck } from "./health.js";
+import { countProblems, health, recheck, signedInUser } from "./health.js";
 import { who } from "./http.js";
 import { chip, cut, segments, update } from "./parts.js";
 import { MANUAL, VIEWS } from "./views.js";
@@ -49,8 +49,8 @@ export function drawNavigation(current, actions) {
   /** @type {(name: string, label: string) => any} */
   const pictured = (name, label) => [icon(name), h("span", { class: "unseen" }, label)];
   const shown = Object.entries(VIEWS).filter(([, v]) => !v.under && (!v.may || v.may()));
-  const { user, authentication } = who();
-  const session = user ? `${user}: sign out` : authentication ? "Sign in" : "No sign-in yet";
+  const user = signedInUser();
+  const session = user ? `${user}: sign out` : who().authentication ? "Sign in" : "No sign-in yet";
   update(
     side,
     h(

@@ -223,6 +223,14 @@ module.exports = {
     await page.signIn("root", "secret-root");
     await page.see("shop/limit is published");
 
+    // After the session has ended, the side bar offers to sign in instead of to sign out.
+    await page.context().clearCookies();
+    const offer = page.locator(".side button", { hasText: "Sign in" });
+    await offer.waitFor();
+    // A background read may have opened the sign-in dialog, which covers the button.
+    await offer.evaluate((button) => button.click());
+    await page.signIn("root", "secret-root");
+
     await page.hit("root: sign out");
     await page.signIn("ann", "secret-ann");
     await row(page, "shop/limit").waitFor();
