@@ -353,6 +353,7 @@ export function secrets(view) {
     head(
       "Secrets",
       summary,
+      button("Refresh", () => read()),
       menu("More", [
         ["Seal…", () => sealStatus(read).catch(complain)],
         mayBelow("write", "confman/seal/") && ["New encryption key…", rekey],

@@ -37,6 +37,12 @@ module.exports = {
     await accessible(page);
     await page.hit("Store");
     await row(page, "db/main").waitFor();
+    await api("PUT", "secrets/added-elsewhere", { data: { password: "x" } });
+    await page.hit("Refresh");
+    await row(page, "added-elsewhere").waitFor();
+    await api("DELETE", "secrets/added-elsewhere?all=true");
+    await page.hit("Refresh");
+    await row(page, "added-elsewhere").waitFor({ state: "detached" });
     await page.menu("More", "Seal…");
     await page.see("3 shares, of which any 2 unseal it");
     await accessible(page);
