@@ -337,11 +337,27 @@ function partition() {
   );
 }
 
-/** @type {(instance: Instance, find: string) => boolean} */
-const instanceMatches = (x, find) =>
-  [endpointOf(x), x.zone, WORDS[TONES[x.health]], x.health, ...x.tags].some((text) =>
-    text.toLowerCase().includes(find),
+/** @type {(x: Instance) => string[]} */
+const filterFields = (x) =>
+  [endpointOf(x), x.zone, WORDS[TONES[x.health]], x.health, ...x.tags].map((y) => y.toLowerCase());
+
+/**
+ * Returns the instances that match the whole filter or each of its terms. A term that equals a
+ * field of some instance must match exactly, so that zone "b" does not match the tag "standby".
+ * @type {(instances: Instance[], find: string) => Instance[]}
+ */
+const filterInstances = (instances, find) => {
+  const fields = instances.map(filterFields),
+    known = new Set(fields.flat()),
+    terms = find.split(/\s+/);
+  /** @type {(texts: string[], term: string) => boolean} */
+  const contains = (texts, term) => texts.some((x) => x.includes(term));
+  return instances.filter(
+    (_, i) =>
+      contains(fields[i], find) ||
+      terms.every((x) => (known.has(x) ? fields[i].includes(x) : contains(fields[i], x))),
   );
+};
 
 /**
  * Shows the open service in the drawer. Returns the function that reads it again.
@@ -357,7 +373,7 @@ function serviceDrawer(view) {
   function draw() {
     if (!instances) return;
     const find = view.get("instance").trim().toLowerCase(),
-      found = instances.filter((x) => instanceMatches(x, find));
+      found = filterInstances(instances, find);
     filter.hidden = instances.length < 2 && !find;
     update(
       details,

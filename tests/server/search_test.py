@@ -92,6 +92,10 @@ class SearchTest(unittest.TestCase):
         self.assertEqual(self.names(q="pay", namespace="Team A"), want[4:])
         self.assertEqual(self.names(q="pay", namespace="default", limit=1), want[3:4])
         self.assertEqual(self.names(q="pay", kind="secret"), want[2:3])
+        self.assertEqual(self.names(q="secret/pay/db"), want[2:3])
+        self.assertEqual(self.names(q="Secret/P"), want[2:3])
+        for text in "secret", "other/pay/db", "secret/pay/db2":
+            self.assertEqual(self.names(q=text), [])
         self.assertEqual(self.names(q="hidden"), [])
         self.assertNotIn("hidden", json.dumps(self.items()))
 

@@ -36,7 +36,7 @@ module.exports = {
     const all = [
       await register("kiln", "127.0.0.10", { ns: "works", tags: ["hot"] }),
       await register("mill", "127.0.0.11", { ns: "works", tags: ["north"] }),
-      await register("mill", "127.0.0.12", { ns: "works", tags: ["south"] }),
+      await register("mill", "127.0.0.12", { ns: "works", tags: ["south", "h"] }),
     ];
     await api("POST", "heartbeat", { instance_id: all[0].instance_id, status: "critical" });
     const page = await open("#/overview");
@@ -48,6 +48,16 @@ module.exports = {
     await row(page, "mill").getByRole("link").click();
     await page.enter("Filter by address, tag, zone or state", "0.0.11");
     await page.see("1 of 2 instances");
+    for (const [terms, n] of [
+      ["0.0.11 south", 0],
+      ["0.0.12  SOUTH", 1],
+      ["th 0.0.1", 2],
+      ["h south", 1],
+      ["h north", 0],
+    ]) {
+      await page.enter("Filter by address, tag, zone or state", terms);
+      await page.see(`${n} of 2 instances`);
+    }
     await accessible(page);
     await close(page);
     for (const { instance_id } of all) await api("POST", "deregister", { instance_id });

@@ -169,12 +169,20 @@ static void read_secret(struct search *s, const struct kv_version *v, struct sec
     item->by = find_author(s, kv_key(v), *newest, record);
 }
 
+/* True if the query is the start of "NAMESPACE/PATH", the form that references to secrets use. It
+ * must include the slash, or a search for a namespace's name would find all of its secrets. */
+static bool matches_secret_reference(struct search *s, struct span position, struct span ns)
+{
+    return s->kind == SEARCH_SECRET && s->text.len > ns.len && s->text.len <= position.len &&
+           contains(s, span_of(position.data, s->text.len));
+}
+
 static void visit_key(struct search *s, const struct kv_version *v, struct span position,
                       struct secret *scratch)
 {
     struct search_item item = { .kind = s->kind, .name = position };
     item.scope = span_cut(&item.name, '/');
-    bool matches = contains(s, item.name);
+    bool matches = contains(s, item.name) || matches_secret_reference(s, position, item.scope);
     if (!item.name.len || (!matches && s->kind != SEARCH_FLAG) ||
         !call_is_item_allowed(&s->request, call_acl_resource_for_key(CALL_READ, kv_key(v))))
         return;
