@@ -202,3 +202,5 @@ class ClusterLinesTest(unittest.TestCase):
             self.run_cli("snapshot", "restore", backup, "--data-dir", other.data)
             other.start()
             wait_until(settled(other, "cluster restored", "member added"), 10, "a line for it")
+            (event,) = curl(other.url + "/v1/timeline?limit=1").json["items"]
+            self.assertRegex(event["changes"][0]["about"], r"^continues at revision \d+$")

@@ -38,13 +38,14 @@ void cluster_record_member_change_event(struct node *n, const struct request *r,
  * successive leaders propose the event, it is recorded only once. */
 void cluster_record_restore_event(struct node *n)
 {
-    char revision[40];
+    char revision[48];
     uint64_t id = n->header.cluster_id;
     struct request told = { .tell = { .what = JOURNAL_RESTORE, .cluster = id } };
     if (!replica_is_caught_up_leader(n) || n->machine.level < MACHINE_LEVEL_JOURNAL ||
         journal_get_cluster_id(n->machine.journal) == id)
         return;
-    snprintf(revision, sizeof(revision), "from revision %lld",
+    /* This is not the backup's revision if the restore used --bump-revision. */
+    snprintf(revision, sizeof(revision), "continues at revision %lld",
              (long long)kv_revision(n->machine.kv));
     told.tell.more = span_text(revision);
     propose_event(n, &told);
