@@ -197,6 +197,11 @@ class OverlapTest(Batches):
             self.assertEqual(self.call("GET", "/v1/batches/%d" % stored["id"]).json["left"], 0)
             self.assertEqual(self.names(), dict(a=1))
 
+    def test_small_replacing_imports_that_waited_together(self):
+        """Each file needs a batch at first, and one transaction after the first of them."""
+        self.assertEqual(self.bring(self.many("v", MANY * 3), "&wait=false").status, 202)
+        self.at_once([{word: 1} for word in "abcd"], "&replace=true")
+
     def test_another_prefix_does_not_wait(self):
         big = ("POST", self.path("&wait=false", "big/"), self.many("v", MANY * 9))
         answers = pipelined(self.node, big, ("POST", self.path("", "small/"), dict(a=1)))

@@ -38,6 +38,7 @@ struct large {
     /* The user who sent the request; may be empty. Each user may use only a share of LARGE_MAX. */
     struct span user;
     struct buf file;
+    struct import import; /* the request's import, before the worker thread parses the file */
     enum phase phase;
     bool busy, gone;
     struct batch_planner *gather;
@@ -159,15 +160,35 @@ static void rerun_request(struct large *x)
     call_resume((struct call_request *)call->work);
 }
 
-static void begin_gather(struct large *x)
+/* Frees x, and plans the request again after another batch. A small file is first planned in one
+ * step, because only that plan notices keys that other requests create before the commit. */
+static void start_over(struct large *x)
+{
+    struct change_set *c = x->call->rest->change;
+    c->n = c->cap = 0; /* The items may be in the arena of x. */
+    if (c->import) {
+        *c->import = x->import;
+        c->large = !x->import.document;
+    }
+    rerun_request(x);
+}
+
+/* Returns true if the request must wait for a running batch. */
+static bool queue_behind_batch(struct large *x)
 {
     x->planned_revision = kv_revision(x->node->machine.kv);
     x->awaited = find_overlapping_batch(x);
-    if (x->awaited) {
-        x->phase = QUEUED;
-        x->progress_ms = loop_now_ms(x->node->loop);
+    if (!x->awaited)
+        return false;
+    x->phase = QUEUED;
+    x->progress_ms = loop_now_ms(x->node->loop);
+    return true;
+}
+
+static void begin_gather(struct large *x)
+{
+    if (queue_behind_batch(x))
         return;
-    }
     x->gather = batch_planner_open(x->call->rest->change, &x->arena);
     x->phase = GATHERING;
 }
@@ -229,7 +250,7 @@ static void arrange_done(struct job *job)
     if (!finish_job(x))
         return;
     if (find_overlapping_batch(x))
-        rerun_request(x);
+        start_over(x);
     else if (!change_set_exceeds_one_txn(x->call->rest->change))
         write_as_one_txn(x);
     else
@@ -303,7 +324,7 @@ static void validate_some(struct large *x)
     } else if (!more && c->dry_run) {
         respond_with_outcome(x, &(struct change_outcome){ .kind = OUTCOME_PLANNED });
     } else if (!more && find_overlapping_batch(x)) {
-        rerun_request(x);
+        start_over(x);
     } else if (!more && !exceeds_rate(x) && !deletes_too_much(x)) {
         begin_store(x);
     }
@@ -405,7 +426,7 @@ static void on_replied(struct call *call, const struct reply *reply)
         refuse(x, reply->err, NULL);
     } else if (x->phase == DISCARDING) {
         ((struct call_request *)x->work.below)->conflicts++; /* Rate limits count it only once. */
-        rerun_request(x);
+        start_over(x);
     } else if (!reply->txn.succeeded && x->told) {
         x->told = false; /* Another batch has changed its state, so `store` must check again. */
     } else if (!reply->txn.succeeded && !x->revision) {
@@ -473,7 +494,7 @@ static void on_batches_changed(struct large *x)
         check_batch_finished(x);
     else if (x->phase == QUEUED &&
              !(batch_find(n->machine.kv, x->awaited, &n->turn, &b) && b.state == BATCH_RUNNING))
-        begin_gather(x);
+        start_over(x);
 }
 
 /* ---- the subsystem ---- */
@@ -530,12 +551,16 @@ void batch_handle_large_change_set(struct call *call)
     alloc_heap(&x->heap);
     arena_open(&x->arena, &x->heap);
     x->user = arena_copy(&x->arena, user);
+    if (c->import)
+        x->import = *c->import;
     buf_open(&x->file, &n->alloc);
     VEC_PUSH(&n->state.larges->items, &n->alloc, x);
     call_push_work_item(call, &x->work, &large_work);
     n->metrics.larges++;
     c->n = c->cap = c->n_faults = c->n_guards = 0;
     node_request_loop_iteration(n);
+    if (queue_behind_batch(x))
+        return;
     if (c->import) {
         buf_span(&x->file, call->http.body);
         submit(x, read_run, read_done);

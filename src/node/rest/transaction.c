@@ -40,16 +40,16 @@ static void plan(struct call_request *request)
     struct node *n = call->node;
     struct rest_call *rest = call->rest;
     struct http_answer a;
-    bool writes;
+    bool writes = false;
     n->metrics.changes_repeated += request->conflicts > 0;
     if (rest->change->services)
         n->subsystems.hooks->plan_service_changes(call);
     /* An import or rollback of any size waits in large.c for a batch that writes the same keys. */
-    if (rest->change->gathers &&
-        batch_find_overlapping(rest->change, n->machine.kv, INT64_MAX, &n->turn))
-        rest->change->large = true;
-    rest_prepare_change(rest, n->machine.kv, &call->arena, &a, &writes);
-    if (rest->change->large) {
+    bool waits = rest->change->gathers &&
+                 batch_find_overlapping(rest->change, n->machine.kv, INT64_MAX, &n->turn);
+    if (!waits)
+        rest_prepare_change(rest, n->machine.kv, &call->arena, &a, &writes);
+    if (waits || rest->change->large) {
         batch_handle_large_change_set(call);
         return;
     }
