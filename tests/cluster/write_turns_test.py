@@ -122,18 +122,19 @@ def test_of_concurrent_replacing_imports_one_remains(cluster: Cluster) -> None:
 
 
 def test_a_waiting_write_survives_a_half_close_but_not_a_reset(cluster: Cluster) -> None:
-    slow = cluster.followers()[0]
-    cluster.delay([slow.number], 280)
+    leader, slow = cluster.leader(), cluster.followers()[0]
+    cluster.cut([slow.number], [leader.number])  # Holds the write's request for a read index.
     with socket.create_connection(("127.0.0.1", slow.port), SECONDS) as link:
         link.sendall(encode("PUT", "/v1/config/reset", {"value": 1}))
         slow.metrics()  # Once it has answered, the member has also read the write.
         link.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    slow.metrics()  # The member has now seen the reset.
+    cluster.proxy.tell("mend", slow.number, leader.number)
     with socket.create_connection(("127.0.0.1", slow.port), SECONDS) as link:
         link.sendall(encode("PUT", "/v1/config/half-closed", {"value": 1}))
         link.shutdown(socket.SHUT_WR)
         with link.makefile("rb") as stream:
             assert read_answer(stream)[0] == 201
-    cluster.delay([slow.number], 15)
     assert Request(slow.port, "GET", "/v1/config/reset").result()[0] == 404
 
 

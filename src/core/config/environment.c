@@ -338,6 +338,6 @@ enum err environment_build_delete_txn(const struct links *references, const stru
     if (forced ||
         environment_check_deletion(&anybody, kv, out, op->del.key, arena, detail) == ERR_OK)
         return ERR_OK;
-    *detail = arena_format(arena, "%s; ?force=true takes it away all the same", *detail);
+    *detail = arena_format(arena, "%s; to delete it anyway, use ?force=true or --force", *detail);
     return ERR_REFERRED;
 }
