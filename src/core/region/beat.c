@@ -201,6 +201,31 @@ static bool is_copying(const struct region_state *s, const struct peer *p, uint3
     return false;
 }
 
+bool sync_group_is_unused(const struct region_table *t, uint32_t group)
+{
+    for (const struct region_prefix_rule *rule = t->rules; rule < t->rules + t->n_rules; rule++)
+        if (rule->group == group)
+            return false;
+    return !t->target.prefix.len || t->target.group != group;
+}
+
+/* Remembers the peer's last record, from which its lost writes are counted if it is removed. The
+ * records of an unused group cannot be lost: their prefixes were copied or are no longer shared. */
+static void track_written(struct region_sync *y, struct peer *p, uint32_t group)
+{
+    const struct region_table *t = state_table(*y->state);
+    struct peer_group *g = &p->groups[group];
+    uint64_t wrote = region_vector_get(&g->heads.applied, p->origin);
+    if (region_find_by_writer_id(t, p->origin) < 0)
+        return;
+    if (g->heads.epoch == t->epoch && sync_group_is_unused(t, group)) {
+        region_vector_set(&g->wrote, y->alloc, p->origin, 0);
+    } else if (wrote > region_vector_get(&g->wrote, p->origin)) {
+        region_vector_set(&g->wrote, y->alloc, p->origin, wrote);
+        g->copying_origin = is_copying(*y->state, p, group) ? p->origin : 0;
+    }
+}
+
 static void receive_group_heads(struct region_sync *y, struct peer *p, struct decoder *in)
 {
     uint32_t group = decoder_read_byte(in, REGION_GROUPS_MAX);
@@ -214,14 +239,9 @@ static void receive_group_heads(struct region_sync *y, struct peer *p, struct de
     if (!shares_group(y, p, group))
         return;
     uint64_t fork = sync_find_diverged_writer(y, group, &g->heads);
-    uint64_t wrote = region_vector_get(&g->heads.applied, p->origin);
     g->forked = fork != 0;
     g->forked_own = fork && fork == (*y->state)->table->origin;
-    if (region_find_by_writer_id(state_table(*y->state), p->origin) >= 0 &&
-        wrote > region_vector_get(&g->wrote, p->origin)) {
-        region_vector_set(&g->wrote, y->alloc, p->origin, wrote);
-        g->copying_origin = is_copying(*y->state, p, group) ? p->origin : 0;
-    }
+    track_written(y, p, group);
     /* Forget the peer's earlier progress reports if it is running anti-entropy, has forked, or now
      * reports fewer records than before. Its disk may have been rolled back, so it may no longer
      * have what it reported. */

@@ -103,6 +103,10 @@ bool region_sync_gossip_would_resurrect_keys(const struct region_sync *sync, str
         const struct writer_state *row = &s->rows.items[i];
         const struct region_retired_writer *e =
             region_find_retired_writer_id(&t, row->group, row->origin);
+        /* No key can come back from a group that both sides have stopped using. */
+        if (e && sync_group_is_unused(&t, row->group) &&
+            sync_group_is_unused(state_table(s), row->group))
+            continue;
         loses = !row->fate && region_find_by_writer_id(&t, row->origin) < 0 &&
                 row->forgotten > (e ? e->last : 0);
     }

@@ -177,6 +177,8 @@ void sync_write_message_header(struct buf *out, uint8_t kind, uint64_t id, uint6
 struct peer *sync_peer_find(const struct region_sync *sync, struct span name);
 void sync_add_peers_from_table(struct region_sync *sync);
 void sync_peers_close(struct region_sync *sync);
+/* True if no prefix is shared in the replication group, or is about to be. */
+bool sync_group_is_unused(const struct region_table *t, uint32_t group);
 /* True if the peer is in the replication group, and its recent heartbeat had our version of the
  * region table. */
 bool sync_peer_has_same_region_table(const struct region_sync *sync, const struct peer *p,
