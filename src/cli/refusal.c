@@ -63,7 +63,7 @@ static const char *const hints[ERR_COUNT] = {
 /* The kinds of argument that may be shown in error messages, by their placeholder in the usage
  * string. All other arguments are hidden, because they may be secret. */
 static const char identifiers[] = "KEY NAME PATH PREFIX ID ROLE USER SERVICE REGION REVISION FILE "
-                                  "MEMBER TTL SERIAL KIND FROM TO";
+                                  "MEMBER TTL SERIAL KIND FROM TO POLICY";
 
 static const char *const scopes[] = { "environment", "namespace", "ns" };
 
@@ -109,10 +109,15 @@ void cli_describe_failed_command(const struct options *o, struct buf *out)
 {
     int n = verb_name_length(o->verb);
     buf_format(out, "%s%s%.*s", o->of->name, n ? " " : "", n, o->verb->usage);
-    for (int i = 0; i < o->n_args; i++)
-        if (is_identifier(verb_get_usage_suffix(o->verb, i)))
+    const char *word = "";
+    for (int i = 0; i < o->n_args; i++) {
+        /* Show a list of regions in full, because a part of it would be a different command. */
+        if (strcmp(word, "[REGION...]") != 0)
+            word = verb_get_usage_suffix(o->verb, i);
+        if (is_identifier(word))
             buf_format(out, " %.*s%s", public_length(o, o->args[i]), o->args[i],
                        is_cut_name(o, o->args[i]) ? ":..." : "");
+    }
     for (size_t i = 0; i < sizeof(scopes) / sizeof(*scopes); i++) {
         const char *value = given_value(o, scopes[i]);
         if (value)

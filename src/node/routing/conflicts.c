@@ -281,11 +281,25 @@ static void discard(struct call *call, struct conflict *c)
     call_submit(call, request);
 }
 
+/* True if a write to the key is an operation such as {"add": 1}, and does not replace its value. */
+static bool takes_operations(const struct regions *regions, struct span key)
+{
+    const struct region_table *t = regions ? regions_current_table(regions) : NULL;
+    const struct region_prefix_rule *rule =
+        t ? region_get_prefix_rule(t, region_get_key_placement(regions, key).rule) : NULL;
+    return rule && (rule->type == REGION_TYPE_COUNTER || rule->type == REGION_TYPE_BOUNDED ||
+                    rule->type == REGION_TYPE_SET);
+}
+
 static void refuse_superseded(struct call *call)
 {
-    call_refuse_http(call, ERR_PRECONDITION,
-                     "the key has changed since the conflict, or its value at that time is "
-                     "unknown; use force to overwrite it");
+    call_refuse_http(
+        call, ERR_PRECONDITION,
+        takes_operations(call->node->machine.regions, call->regional->restoring->of.key)
+            ? "this operation may have been repeated since the conflict; check the "
+              "current value, and use force to apply the operation to it"
+            : "the key has changed since the conflict, or its value at that time is "
+              "unknown; use force to overwrite it");
 }
 
 static void on_restored(struct call *call, const struct reply *reply)
