@@ -1,4 +1,5 @@
 """A restored backup does not take the place of a region that is still running."""
+import contextlib
 import subprocess
 import unittest
 
@@ -6,12 +7,23 @@ import pytest
 
 from lib.cluster import TOKEN
 from lib.node import confman_bin
-from lib.regions import PATIENCE, Federation, Region, eventually
+from lib.region_secrets import TEXT, decrypts, encrypt, transit, vault
+from lib.regions import PATIENCE, Federation, Region, eventually, request
 
 
 def alarm(region, kind):
     return eventually(lambda: "".join(a["text"] for a in region.get("regions")["alarms"]
                                       if a["kind"] == kind), "%s raises %s" % (region.name, kind))
+
+
+@contextlib.contextmanager
+def cut_off(f, region):
+    """Like Federation.without, but does not wait for the regions to agree afterwards."""
+    for other in set(f.regions) - {region}:
+        f.proxy.tell("cut", region.door.number, other.door.number)
+        f.proxy.tell("cut", other.door.number, region.door.number)
+    yield
+    f.proxy.tell("heal")
 
 
 @pytest.mark.check
@@ -80,6 +92,124 @@ class Standby(unittest.TestCase):
         self.assert_on_standby(copy)
         self.assertEqual(us.get("regions")["epoch"], epoch + 4)
         self.assertEqual([r.get("conflicts")["items"] for r in (eu, us)], [[], []])
+
+    def assert_only_decrypts(self, region, text):
+        requests = {"encrypt/k": dict(plaintext=TEXT), "rewrap/k": dict(ciphertext=text[1]),
+                    "datakey/wrapped/k": {}, "hmac/k": dict(input=TEXT),
+                    "sign/signer": dict(input=TEXT)}
+        for path, body in requests.items():
+            answer = vault(region, "transit/" + path, **body)
+            self.assertEqual(answer.status, 503, (path, answer))
+            self.assertIn("on standby", answer.json["errors"][0])
+        self.assertTrue(decrypts(region, *text))
+        self.assertEqual(vault(region, "sys/health?standbyok=true", "GET").status, 474)
+        eventually(lambda: region.ask("GET", "regions:health").status == 503)
+
+    def test_a_replaced_cluster_stops_using_its_keys_and_reports_its_last_writes(self):
+        f = self.enterContext(Federation(eu=1, us=1))
+        eu, us = f.join()
+        encrypt(eu, "k")
+        transit(eu, "keys/signer", type="ed25519")
+        signature = transit(eu, "sign/signer", input=TEXT)["signature"]
+        eu.do("POST", "mesh/init", dict(domain="example.org"))
+        eu.cli("mesh", "admit", "web")
+        eu.cli("flag", "set", "sale", '{"enabled": true}')
+        csr = subprocess.run(["openssl", "req", "-new", "-newkey", "ec", "-pkeyopt",
+                              "ec_paramgen_curve:P-256", "-nodes", "-keyout", f.folder + "/web.key",
+                              "-subj", "/CN=web"], check=True, capture_output=True, text=True)
+        order = dict(service="web", csr=csr.stdout)
+        eu.do("POST", "mesh/certificate", order)
+        f.settle()
+        eu.cli("snapshot", "save", f.folder + "/backup.snap")
+        copy = self.restore_elsewhere(f, f.folder + "/backup.snap")
+        alarm(copy, "duplicate")
+
+        with cut_off(f, eu):
+            transit(eu, "keys/k/rotate")
+            text = encrypt(eu, "k")
+            copy.cli("region", "rejoin", "--force")
+            us.cli("region", "add", "eu", "--peer", copy.peers[0])
+        lost = alarm(eu, "lost")
+        for part in "1 of this cluster's writes", "Keep its disks", "rejoin --force":
+            self.assertIn(part, lost)
+        self.assertFalse(decrypts(us, *text))
+        self.assert_only_decrypts(eu, text)
+        self.assertTrue(transit(eu, "verify/signer", input=TEXT, signature=signature)["valid"])
+        self.assertIn("on standby", eu.ask("POST", "mesh/certificate", order).json["detail"])
+        self.assertIn("on standby", eu.cli("flag", "disable", "sale", status=1))
+        self.assertIn("region: this cluster is on standby",
+                      request(eu.door.port, "GET", "/health/ready").body.decode())
+
+        eu.cli("region", "rejoin", "--force")
+        us.cli("region", "add", "eu", "--peer", eu.peers[0])
+        eventually(lambda: decrypts(us, *text))
+        self.assertEqual(vault(eu, "sys/health", "GET").status, 200)
+        text = encrypt(eu, "k")
+        eventually(lambda: decrypts(us, *text))
+        self.assertNotIn("Keep its disks", str(eu.get("regions")["alarms"]))
+        alarm(copy, "duplicate")
+        self.assertNotIn("Keep its disks", str(copy.get("regions")["alarms"]))
+
+    def test_a_removed_region_issues_nothing_until_it_rejoins(self):
+        f = self.enterContext(Federation(eu=1, us=1, ap=1))
+        eu, _, ap = f.join()
+        encrypt(eu, "k")
+        eu.do("POST", "mesh/init", dict(domain="example.org"))
+        eu.cli("mesh", "admit", "web")
+        f.settle()
+        with cut_off(f, ap):
+            alarm(eu, "away")
+            eu.cli("region", "remove", "ap", "--force")
+        alarm(ap, "removed")
+        self.assertEqual(vault(ap, "transit/encrypt/k", plaintext=TEXT).status, 421)
+        self.assertEqual(vault(ap, "sys/health", "GET").status, 474)
+        refusal = ap.ask("POST", "mesh/certificate", dict(service="web", csr="x"))
+        self.assertIn("have removed this region", refusal.json["detail"])
+        ap.cli("region", "rejoin")
+        eventually(lambda: vault(ap, "sys/health", "GET").status == 200)
+        self.assertTrue(decrypts(eu, *encrypt(ap, "k")))
+
+    def test_an_earlier_list_of_a_prefix_is_no_loss_after_a_removal(self):
+        f = self.enterContext(Federation(eu=1, us=1, ap=1))
+        eu, us, ap = f.join()
+        self.assertIn("region share p/ replicated eu ap:",
+                      us.cli("region", "share", "p/", "replicated", "eu", "ap", status=1))
+        eu.cli("region", "share", "p/", "replicated", "eu", "ap")
+        for key in "p/deleted", "p/kept":
+            eventually(lambda key=key: ap.ask("PUT", "keys/" + key, "v").status < 300)
+        ap.do("DELETE", "keys/p/deleted")
+        eu.sees("p/kept", "v")
+        eventually(lambda: not any(r.get("regions")["tombstones"] for r in (eu, ap)))
+        eu.cli("region", "share", "p/", "replicated", "--force")
+        us.sees("p/kept", "v")
+        f.settle()
+        with cut_off(f, us):
+            alarm(us, "away")
+            us.cli("region", "remove", "eu", "--force", status=1)  # waits for ap
+            us.cli("region", "remove", "ap", "--force")
+        for region in eu, ap:
+            alarm(region, "removed")
+            self.assertNotIn("lost", [a["kind"] for a in region.get("regions")["alarms"]])
+
+    def test_a_lost_increment_is_added_and_overwrites_nothing(self):
+        f = self.enterContext(Federation(eu=1, us=1))
+        eu, us = f.join()
+        eu.cli("region", "share", "n/", "counter")
+        f.settle()
+        us.do("PUT", "keys/n/k", '{"add": 10}')
+        eu.sees("n/k", "10")
+        with cut_off(f, us):
+            us.do("PUT", "keys/n/k", '{"add": 100}')
+            alarm(eu, "away")
+            eu.cli("region", "remove", "us", "--force")
+        alarm(us, "removed")
+        us.cli("region", "rejoin")
+        eventually(lambda: us.get("conflicts")["items"])
+        eventually(lambda: us.ask("PUT", "keys/n/k", '{"add": 1}').status < 300)
+        path = "conflicts/%s:restore" % us.get("conflicts")["items"][0]["id"]
+        self.assertIn("use force to apply the operation", us.ask("POST", path).json["detail"])
+        us.do("POST", path + "?force=true")
+        eu.sees("n/k", "111")
 
     def test_outdated_keys_of_a_backup_are_no_conflicts(self):
         f = self.enterContext(Federation(eu=1, us=1, ap=1))
@@ -281,8 +411,7 @@ class Standby(unittest.TestCase):
         copy = self.restore_elsewhere(f, f.folder + "/backup.snap", failover)
         eventually(lambda: copy.door.metrics()["confman_region_fenced"] == 1)
         alarm(copy, "duplicate")
-        copy.cli("flag", "disable", "sale")  # raises an alarm, so all alarms are checked again
-        alarm(copy, "flag_override")
+        self.assertIn("on standby", copy.cli("flag", "disable", "sale", status=1))
         self.assertIn("on standby", copy.ask("PUT", "config/k", dict(value=1)).json["detail"])
         self.assertNotIn("fenced", [a["kind"] for a in copy.get("regions")["alarms"]])
 

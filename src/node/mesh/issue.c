@@ -2,6 +2,7 @@
  * when it consumes a join token. */
 #include "base/format.h"
 #include "node/mesh/mesh_int.h"
+#include "node/replication/replication.h"
 
 /* Returns NULL if the certificate is valid, or else the reason. */
 static const char *validate_certificate(struct node *n, struct span chain, bool renewal,
@@ -150,6 +151,14 @@ enum err mesh_issue_certificate(struct mesh_call *c)
 {
     struct txn t = { .arena = &c->node->turn };
     enum err e = authorize_issue(c, &t);
+    /* The active regions may not trust this cluster's CA, and its revocations are outdated. */
+    const char *inactive = region_inactive_reason(c->node);
+    if (e == ERR_OK && inactive)
+        e = http_refuse(&c->detail, ERR_REGION_JOINING,
+                        arena_format(&c->arena,
+                                     "%s, so no certificates are issued here: use another "
+                                     "cluster, or see confman region status",
+                                     inactive));
     if (e == ERR_OK)
         e = issue(c);
     if (e == ERR_OK && t.n_ops)

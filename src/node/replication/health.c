@@ -149,6 +149,8 @@ void region_health_tick(struct region *r)
         region_home_lease_state(r->n) != REGION_LEASE_HELD)
         s = (struct region_health_status){ REGION_IS_RECOVERING,
                                            "it is a home and waits for a majority of regions" };
+    if (standby_mode_is_on(r))
+        s = (struct region_health_status){ REGION_IS_DOWN, "this cluster is on standby" };
     if (replica_staleness_ms(r->n) > REGION_AWAY_MS)
         s = (struct region_health_status){ REGION_IS_DOWN, "this member has no leader" };
     if (!joins_a_prefix(&r->verdict, r->state, s))

@@ -460,6 +460,14 @@ static void close_subsystem(struct node *n)
     n->state.region = NULL;
 }
 
+/* The member stays ready, so that an operator can still reach it to run `region rejoin`. */
+static void write_health(struct node *n, struct buf *out)
+{
+    const char *why = region_inactive_reason(n);
+    if (why)
+        buf_format(out, "region: %s\n", why);
+}
+
 const struct subsystem region_subsystem = { .name = "region",
                                             .open = open_subsystem,
                                             .begin = begin,
@@ -468,4 +476,5 @@ const struct subsystem region_subsystem = { .name = "region",
                                             .dropped = dropped,
                                             .installed = installed,
                                             .measure = region_update_gauges,
+                                            .health = write_health,
                                             .series = region_write_peer_metrics };

@@ -47,6 +47,9 @@ bool region_auth_is_stale(const struct node *n);
 /* True if this cluster may not act as its region, because it was restored from a backup or another
  * cluster has replaced it. See standby.c. */
 bool region_is_on_standby(const struct node *n);
+/* Returns why this cluster must not encrypt or sign with shared keys, or NULL if it is allowed to.
+ * A cluster that is on standby or was removed may have keys that no active region has. */
+const char *region_inactive_reason(const struct node *n);
 
 /* True if a server has recently answered at this peer address. The first call starts connecting.
  * Call it every tick to keep the connection attempts going. */

@@ -178,6 +178,8 @@ struct standby {
     /* The writer id that this cluster used before another cluster replaced it as this region. It is
      * 0 until a newer region table shows that the region has a different writer id. */
     uint64_t replaced;
+    /* How many records of the writer id `replaced` the other regions did not accept. */
+    uint64_t unreplicated;
     /* The name of a region that has reported a rival, which is another cluster that claims to be
      * our region. Empty if there is no such report. */
     char witness[REGION_NAME_MAX + 1];

@@ -38,6 +38,17 @@ bool region_is_on_standby(const struct node *n)
     return standby_mode_is_on(n->state.region);
 }
 
+const char *region_inactive_reason(const struct node *n)
+{
+    if (transfer_is_loading_snapshot(n) || !region_active_table(n->state.region) || node_is_copy(n))
+        return NULL;
+    if (region_is_on_standby(n))
+        return "this cluster is on standby for its region";
+    uint8_t removal = regions_local_region_removal_reason(n->machine.regions);
+    return removal && removal != REGION_END_LEFT ? "the other regions have removed this region"
+                                                 : NULL;
+}
+
 static bool read_tables(struct region *r, const struct channel *c, struct region_table *now,
                         struct region_table *next)
 {
@@ -247,6 +258,26 @@ void standby_tick(struct region *r)
 
 /* ---- alarms ---- */
 
+/* Counts this replaced cluster's records that follow the final record in the other regions' table.
+ * The last count is kept while no region is connected. */
+static void count_unreplicated(struct region *r)
+{
+    const struct channel *c = find_newest_table(r);
+    const struct region_table *own = region_active_table(r);
+    struct standby *s = &r->standby;
+    struct region_table t, next;
+    if (!c || !read_tables(r, c, &t, &next))
+        return;
+    s->unreplicated = 0;
+    for (const struct region_group *g = own->groups; g < own->groups + own->n_groups; g++) {
+        const struct region_retired_writer *e =
+            region_find_retired_writer_id(&t, g->id, s->replaced);
+        uint64_t wrote = region_last_applied(r, g->id, s->replaced);
+        if (e && wrote > e->last)
+            s->unreplicated += wrote - e->last;
+    }
+}
+
 void standby_raise_alarms(struct region *r)
 {
     struct span self = region_own_name(r);
@@ -259,6 +290,13 @@ void standby_raise_alarms(struct region *r)
     }
     if (!standby_mode_is_on(r) || !replica_is_caught_up(r->n))
         return;
+    if (r->standby.replaced)
+        count_unreplicated(r);
+    if (r->standby.unreplicated)
+        region_alarms_raise(r, TROUBLE_REPLACED, self,
+                            "Another cluster has replaced this one, and %llu of this cluster's "
+                            "writes were not replicated",
+                            (unsigned long long)r->standby.unreplicated);
     struct span awaited = standby_find_region_that_blocks_takeover(r), witness = find_witness(r);
     if (witness.len)
         region_alarms_raise(

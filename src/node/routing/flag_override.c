@@ -80,6 +80,9 @@ bool flag_override_try_disable_in_local_region(struct routing_call_state *x)
         call->consistency == CONSISTENCY_HOME || n->machine.level < MACHINE_LEVEL_REGIONS ||
         !rest_request_only_disables_flags(rest, &n->turn))
         return false;
+    /* A cluster on standby might never deliver the override, and the flag would stay on. */
+    if (region_is_on_standby(n))
+        return false;
     rest->override_region = arena_copy(&call->arena, regions_local_name(n->machine.regions));
     rest->home_was_silent = x->err == ERR_HOME_SILENT;
     /* Write the override even if the flag is already off here, because the home region may have

@@ -4,6 +4,7 @@
  * uses no other state, so for asymmetric keys it runs on a worker thread. */
 #include "base/number.h"
 #include "base/text.h"
+#include "node/replication/replication.h"
 #include "node/vault/key.h"
 
 /* One version of the key, prepared for one item. */
@@ -525,6 +526,19 @@ static bool names_a_version(json_t *items)
     return false;
 }
 
+/* An inactive cluster may have key versions that no active region has. It only decrypts and
+ * verifies, because nobody else could read its output. */
+static bool require_active_region(struct vault_work *w)
+{
+    enum vault_op op = w->route->op;
+    const char *why = region_inactive_reason(w->node);
+    return !why || op == VAULT_TRANSIT_DECRYPT || op == VAULT_TRANSIT_VERIFY ||
+           VAULT_FAIL(w, 503,
+                      "%s, so it only decrypts and verifies: use another cluster, or see confman "
+                      "region status here",
+                      why);
+}
+
 bool vault_on_transit(struct vault_work *w)
 {
     struct vault_key k;
@@ -533,7 +547,7 @@ bool vault_on_transit(struct vault_work *w)
         return respond_results(w, w->state, w->job_result);
     struct operation *b = ARENA_NEW(w->arena, struct operation);
     json_t *items = read_items(w);
-    if (!items || !read_options(w, &b->options) ||
+    if (!items || !read_options(w, &b->options) || !require_active_region(w) ||
         !load_or_create_key(w, json_array_get(items, 0), &k))
         return false;
     b->op = w->route->op;
