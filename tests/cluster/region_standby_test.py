@@ -130,7 +130,7 @@ class Standby(unittest.TestCase):
             copy.cli("region", "rejoin", "--force")
             us.cli("region", "add", "eu", "--peer", copy.peers[0])
         lost = alarm(eu, "lost")
-        for part in "1 of this cluster's writes", "Keep its disks", "rejoin --force":
+        for part in "1 of this cluster's writes", "Keep its disks", "zero lag", "rejoin --force":
             self.assertIn(part, lost)
         self.assertFalse(decrypts(us, *text))
         self.assert_only_decrypts(eu, text)
@@ -168,6 +168,16 @@ class Standby(unittest.TestCase):
         ap.cli("region", "rejoin")
         eventually(lambda: vault(ap, "sys/health", "GET").status == 200)
         self.assertTrue(decrypts(eu, *encrypt(ap, "k")))
+
+    def test_a_region_that_has_left_sends_vault_clients_away(self):
+        f = self.enterContext(Federation(eu=1, us=1))
+        eu, us = f.join()
+        us.cli("region", "drain", "us")
+        self.assertEqual(vault(us, "sys/health", "GET").status, 200)
+        eu.cli("region", "remove", "us")
+        eventually(lambda: vault(us, "sys/health", "GET").status == 474)
+        self.assertEqual(vault(us, "transit/encrypt/k", plaintext=TEXT).status, 421)
+        self.assertEqual(vault(eu, "sys/health", "GET").status, 200)
 
     def test_an_earlier_list_of_a_prefix_is_no_loss_after_a_removal(self):
         f = self.enterContext(Federation(eu=1, us=1, ap=1))

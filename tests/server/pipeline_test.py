@@ -252,6 +252,9 @@ class RateTest(DiscoveryTest):
                         ("POST", "/v1/drafts", changes)] * 3:
             self.assertEqual(self.call(*request, other)[0], 403, request)
         self.must("GET", "/v1/config/team/a")
+        self.must("PUT", "/v1/quotas/prefix/%sother/" % base, {"rate": 1, "burst": 1})
+        wait_until(lambda: self.call("GET", "/spring/other,team/default", token=other)[0] == 429,
+                   SECONDS, "the permitted prefix is charged")
 
     def test_a_lock_is_released_over_the_rate(self):
         session = self.must("PUT", "session/create")["ID"]

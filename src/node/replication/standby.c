@@ -45,8 +45,9 @@ const char *region_inactive_reason(const struct node *n)
     if (region_is_on_standby(n))
         return "this cluster is on standby for its region";
     uint8_t removal = regions_local_region_removal_reason(n->machine.regions);
-    return removal && removal != REGION_END_LEFT ? "the other regions have removed this region"
-                                                 : NULL;
+    if (removal == REGION_END_LEFT)
+        return "this region was drained and removed";
+    return removal ? "the other regions have removed this region" : NULL;
 }
 
 static bool read_tables(struct region *r, const struct channel *c, struct region_table *now,
