@@ -39,7 +39,9 @@ export const showReason = (bad) => {
   );
   (bad.closest(".condition, .line") || bad).after(reason);
   bad.setAttribute("aria-invalid", "true");
+  // A capturing listener runs before the input's own handler, which may mark it as invalid again.
   bad.addEventListener("input", () => (reason.remove(), bad.removeAttribute("aria-invalid")), {
+    capture: true,
     once: true,
   });
 };

@@ -283,6 +283,7 @@ module.exports = {
     for (const percent of ["70", "40"]) {
       await page.enter("Percentage", percent);
       await reason.waitFor();
+      assert.strictEqual(await page.field("Percentage").getAttribute("aria-invalid"), "true");
       await page.keys("Control+s");
       await reason.waitFor();
       assert.strictEqual(await page.locator("dialog[open]").count(), 0);
