@@ -301,12 +301,21 @@ function drawSecret(view, namespace, path, secret, usersOf, changed) {
 }
 
 /**
- * A phone has no room for the Author column, so it shows the author below the path.
- * @param {{name: string, updated_by?: string}} secret @param {string} find
+ * On a phone, the path needs the whole width, so the other columns become a line below it.
+ * @param {any} secret @param {string} find
  */
-function pathCell({ name, updated_by }, find) {
-  const author = phone.matches && updated_by && cut(updated_by, "hint");
-  return h("span", { class: "subtitled" }, wrapped(name, find), author);
+function pathCell({ name, deleted, version, updated_at, updated_by }, find) {
+  const details = [
+    deleted ? "deleted" : version && `version ${version}`,
+    updated_at && since(updated_at),
+    updated_by && `by ${updated_by}`,
+  ].flatMap((x) => (x ? [", ", x] : []));
+  return h(
+    "span",
+    { class: "subtitled" },
+    wrapped(name, find),
+    phone.matches && h("span", { class: "cut hint" }, details.slice(1)),
+  );
 }
 
 /** @param {{updated_at?: string}} secret */
@@ -333,10 +342,11 @@ export function secrets(view) {
     "Secrets",
     () => [
       { title: "Path", width: "3fr", cell: (x) => pathCell(byPath.get(x), find()) },
-      { title: "Version", width: phone.matches ? "4.25rem" : "6rem", right: true, cell: version },
+      { title: "Version", width: "6rem", minor: phone.matches, right: true, cell: version },
       {
         title: "Age",
-        width: phone.matches ? "5.5rem" : "6rem",
+        width: "6rem",
+        minor: phone.matches,
         right: true,
         cell: (x) => ageCell(byPath.get(x)),
       },
@@ -353,7 +363,7 @@ export function secrets(view) {
     head(
       "Secrets",
       summary,
-      button("Refresh", () => read()),
+      button("Refresh", () => (read(), open())),
       menu("More", [
         ["Seal…", () => sealStatus(read).catch(complain)],
         mayBelow("write", "confman/seal/") && ["New encryption key…", rekey],

@@ -107,7 +107,11 @@ module.exports = {
     assert.deepStrictEqual([cells[1], cells[3]], ["2", "root"]);
     await page.setViewportSize({ width: 390, height: 800 });
     await page.getByRole("columnheader", { name: "Author" }).waitFor({ state: "hidden" });
-    await row(page, "db/main").getByText("root").waitFor();
+    await row(page, "db/main")
+      .getByText(/^version 2, .* ago, by root$/)
+      .waitFor();
+    // A long path needs the whole width.
+    assert.deepStrictEqual(await page.getByRole("columnheader").allTextContents(), ["Path"]);
     await page.visit("#/timeline");
     await page.see("20 → 5");
     await page.choose("Kind", "Secrets");

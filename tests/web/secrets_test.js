@@ -40,6 +40,12 @@ module.exports = {
     await api("PUT", "secrets/added-elsewhere", { data: { password: "x" } });
     await page.hit("Refresh");
     await row(page, "added-elsewhere").waitFor();
+    await page.visit("#/secrets?path=added-elsewhere");
+    await page.see("in namespace secret, version 1");
+    await api("PUT", "secrets/added-elsewhere", { data: { password: "y" } });
+    await page.hit("Refresh");
+    await page.see("in namespace secret, version 2");
+    await page.visit("#/secrets?path=db/main");
     await api("DELETE", "secrets/added-elsewhere?all=true");
     await page.hit("Refresh");
     await row(page, "added-elsewhere").waitFor({ state: "detached" });
