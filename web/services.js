@@ -342,8 +342,9 @@ const filterFields = (x) =>
   [endpointOf(x), x.zone, WORDS[TONES[x.health]], x.health, ...x.tags].map((y) => y.toLowerCase());
 
 /**
- * Returns the instances that match the whole filter or each of its terms. A term that equals a
- * field of some instance must match exactly, so that zone "b" does not match the tag "standby".
+ * Returns the instances that contain the whole filter or match each of its terms. Among several
+ * terms, one that equals a field of some instance must match exactly, so that the zone in "v2 b"
+ * does not match the tag "standby".
  * @type {(instances: Instance[], find: string) => Instance[]}
  */
 const filterInstances = (instances, find) => {
