@@ -43,6 +43,12 @@ def create_key(region, name):
     transit(region, "keys/%s/config" % name, deletion_allowed=True)
 
 
+def readable(region, texts):
+    """Returns the mounts whose key "k" decrypts the mount's ciphertext in `texts`."""
+    return [mount for mount, text in texts.items()
+            if vault(region, mount + "/decrypt/k", ciphertext=text).status == 200]
+
+
 def retire_first_version(region, name):
     transit(region, "keys/%s/rotate" % name)
     new = read(region, "transit/keys/" + name)["latest_version"]
@@ -136,6 +142,66 @@ class Revocations(Readable):
 
     def test_after_an_expulsion(self):
         self.two_homes(expel=True)
+
+    def archive_a_version(self, mounts):
+        """Rotates the key "k" of each mount in both homes. Returns the old home's ciphertexts."""
+        eu, us = self.eu, self.us
+        for mount in mounts:
+            write(eu, "sys/mounts/" + mount, type="transit")
+            write(eu, mount + "/keys/k")
+            write(eu, mount + "/keys/k/config", deletion_allowed=True)
+        self.all.settle()
+        with self.all.without(eu):
+            us.cli("region", "home", "confman/", "us", "--force")
+            for mount in mounts:
+                for r in eu, us:
+                    write(r, mount + "/keys/k/rotate")
+            texts = {m: write(eu, m + "/encrypt/k", plaintext=TEXT).json["data"]["ciphertext"]
+                     for m in mounts}
+        for r in eu, us:
+            eventually(lambda: readable(r, texts) == list(mounts))
+        self.all.settle()
+        return texts
+
+    def destroy_archived_versions(self, by_old_home, expel=False):
+        eu, us = self.eu, self.us
+        texts = self.archive_a_version(("deleted", "disabled"))
+        with self.all.without(us):
+            eu.cli("region", "home", "confman/", "eu", "--force")
+            for path in "deleted/keys/k", "sys/mounts/disabled":
+                write(us if by_old_home else eu, path, "DELETE")
+            self.assertEqual(readable(eu if by_old_home else us, texts), list(texts))
+            if expel:
+                eu.cli("region", "remove", "us", "--force")
+                self.all.proxy.tell("heal")
+                eventually(lambda: any(a["kind"] == "removed" for a in us.get("regions")["alarms"]))
+                us.cli("region", "rejoin")
+        # A region that rejoins replicates its discarded deletion markers again.
+        archive = "get", "confman/keyring", "--prefix", "--keys-only"
+        eventually(lambda: "confman/keyring-new/" not in us.cli(*archive))
+        self.all.settle()
+        for r in eu, us:
+            self.assertEqual(readable(r, texts), [])
+        write(eu, "sys/mounts/disabled", type="transit")
+        for prefix in "confman/transit/", "confman/keyring/transit/":
+            for c in eu.get("conflicts?region=*&prefix=" + prefix)["items"]:
+                restore = "region", "restore", c["id"], "--region", "*"
+                eu.cli(*restore, status=1)
+                eu.cli(*restore, "--force", status=int(c["lost"]["deleted"]))
+        for r in eu, us:
+            eventually(lambda: readable(r, texts) == list(texts), r.name + " decrypts again")
+
+    def test_archived_versions_that_the_old_home_destroyed_can_be_restored(self):
+        self.destroy_archived_versions(by_old_home=True)
+
+    def test_archived_versions_that_the_new_home_destroyed_can_be_restored(self):
+        self.destroy_archived_versions(by_old_home=False)
+
+    def test_archived_versions_that_an_expelled_home_destroyed_can_be_restored(self):
+        self.destroy_archived_versions(by_old_home=True, expel=True)
+
+    def test_archived_versions_that_an_expelled_home_used_can_be_restored(self):
+        self.destroy_archived_versions(by_old_home=False, expel=True)
 
     def test_a_recreated_user_loses_its_tokens_in_a_region_that_missed_the_deletion(self):
         eu, us = self.eu, self.us

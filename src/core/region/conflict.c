@@ -209,10 +209,14 @@ static void add(struct region_state *s, uint32_t group, const struct region_entr
 {
     struct region_entry write = *lost;
     struct arena arena;
+    bool archived = keyring_saves_archive_entry(s, lost);
+    if (archived && won->there == THERE_DELETED)
+        why = "revoked";
     bool revoked = why && !strcmp(why, "revoked");
     /* The encryption keys in a losing write are normally archived, so that they can still decrypt.
      * Revoked versions of a transit key must not decrypt, so they are kept only in the conflict. */
-    bool revoked_key = s->failover_rules && revoked && keyring_is_transit_key(lost->key);
+    bool revoked_key =
+        s->failover_rules && revoked && (archived || keyring_is_transit_key(lost->key));
     bool may_exist = s->failover_rules && !won->there && deletion_may_be_undone(s, group, lost);
     if (!revoked)
         erase_from_earlier_conflicts(s, lost);

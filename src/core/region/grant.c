@@ -4,7 +4,7 @@
 #include "core/region/grant.h"
 #include "base/siphash.h"
 #include "core/account/account.h"
-#include "core/secret/secret.h"
+#include "core/secret/keyring.h"
 #include "wire/json/json.h"
 
 /* These values are hashed into grant ids, which are replicated: append, never renumber. */
@@ -496,6 +496,8 @@ struct span region_conflict_value_to_restore(const struct region_state *s,
 bool region_conflict_restore_may_undo_revocation(const struct region_conflict *c)
 {
     int row = row_of(c->space, c->key);
+    if (!c->lost.deleted && keyring_is_transit_archive_entry(c->key))
+        return true;
     if (c->lost.deleted || row < 0)
         return false;
     if (region_key_is_user_role_or_account(c->space, c->key) || row == KEYS_POLICY ||

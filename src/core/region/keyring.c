@@ -38,12 +38,27 @@ bool keyring_archive_keys_lost_in_conflict(struct region_state *s, const struct 
     return loss.only_keys;
 }
 
+/* `cancels_restamps` is set from cluster version 24 on. Older releases drop a deleted archive
+ * entry, and all members must agree. */
+bool keyring_saves_archive_entry(const struct region_state *s, const struct region_entry *e)
+{
+    return s->cancels_restamps && e->space == REGION_KEY && e->there == THERE_VALUE &&
+           keyring_is_transit_archive_entry(e->key);
+}
+
 /* If `incoming` destroys versions of a transit key during a possible split brain, saves the old key
  * as a conflict. The other home region may have encrypted data with those versions. We cannot tell,
- * because encryption requests are not replicated. */
+ * because encryption requests are not replicated. The same holds for the key's archived versions:
+ * each deleted archive entry gets a conflict of its own, because it has its own settings. */
 void keyring_back_up_before_key_deletion(struct region_state *s, const struct region_entry *local,
                                          const struct region_entry *incoming)
 {
+    if (keyring_saves_archive_entry(s, local) && !local->fate && incoming->there != THERE_VALUE) {
+        struct region_entry ring = { .key = keyring_transit_key_of_archive_entry(local->key,
+                                                                                 &s->out) };
+        if (region_write_may_be_split_brain(s, &ring))
+            conflict_add(s, region_entry_group_id(s, local), local, incoming, "revoked");
+    }
     if (s->failover_rules && local->space == REGION_KEY && local->there == THERE_VALUE &&
         !local->fate && keyring_is_transit_key(local->key) &&
         region_write_may_be_split_brain(s, local) &&

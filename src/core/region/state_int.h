@@ -377,6 +377,9 @@ void conflict_store_from_remote(struct region_state *s, const struct region_entr
  * lost, so that no conflict needs to be stored. */
 bool keyring_archive_keys_lost_in_conflict(struct region_state *s, const struct region_entry *loser,
                                            const struct region_entry *winner);
+/* True if `e` holds archived versions of a transit key, which must be saved in a conflict if a
+ * concurrent deletion removes them. */
+bool keyring_saves_archive_entry(const struct region_state *s, const struct region_entry *e);
 /* Call when another region's write `incoming` replaces `local` in the normal order, without a
  * conflict. If `incoming` destroys versions of a transit key while two regions may both be acting
  * as home, saves `local` as a conflict anyway. The other home may have encrypted data with those

@@ -30,6 +30,26 @@ struct span keyring_archive_key_prefix(const char *root, struct span ring_key, s
     return ARENA_JOIN(arena, span_text(root), span_from(ring_key, RESERVED.len), SPAN("//"));
 }
 
+/* An archive entry's name ends with two slashes and two 64-bit hashes in hex. */
+enum { ENTRY_SUFFIX_BYTES = 2 + 32 };
+
+bool keyring_is_transit_archive_entry(struct span key)
+{
+    if (!span_starts(key, SPAN(KEYRING_KEPT)))
+        return false;
+    struct span rest = span_from(key, strlen(KEYRING_KEPT));
+    struct span transit = span_from(SPAN(SECRET_TRANSIT), RESERVED.len);
+    return span_starts(rest, transit) && rest.len > transit.len + ENTRY_SUFFIX_BYTES &&
+           span_starts(span_from(rest, rest.len - ENTRY_SUFFIX_BYTES), SPAN("//"));
+}
+
+struct span keyring_transit_key_of_archive_entry(struct span key, struct arena *arena)
+{
+    CHECK(keyring_is_transit_archive_entry(key));
+    struct span rest = span_from(key, strlen(KEYRING_KEPT));
+    return ARENA_JOIN(arena, RESERVED, span_of(rest.data, rest.len - ENTRY_SUFFIX_BYTES));
+}
+
 struct keyring_entry keyring_encode_archive_entry(const char *root, struct span ring_key,
                                                   const struct secret_keys *keys,
                                                   struct arena *arena)

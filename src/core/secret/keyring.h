@@ -26,6 +26,10 @@ bool keyring_is_transit_key(struct span key);
 /* Returns the key prefix for the saved encryption keys of the key ring stored at `ring_key`. `root`
  * is KEYRING_KEPT or KEYRING_NEW. */
 struct span keyring_archive_key_prefix(const char *root, struct span ring_key, struct arena *arena);
+/* True if the store key is an entry below KEYRING_KEPT with archived versions of a transit key. */
+bool keyring_is_transit_archive_entry(struct span key);
+/* Returns the store key of the transit key to which such an entry belongs. */
+struct span keyring_transit_key_of_archive_entry(struct span key, struct arena *arena);
 
 struct keyring_entry {
     /* The store key and value; both empty if there is nothing to archive. */

@@ -43,30 +43,40 @@ static struct keyring_loss loss_of(struct call *call, const struct region_confli
 bool conflict_key_is_keyring(struct call *call, const struct region_conflict *c)
 {
     const struct kv_version *now = kv_get(call->node->machine.kv, c->key, 0);
-    if (c->space != REGION_KEY || !store_key_holds_keyring(c->key) || !now)
+    if (c->space != REGION_KEY || !now)
         return false;
+    if (!store_key_holds_keyring(c->key))
+        return c->lost.deleted && keyring_is_transit_archive_entry(c->key);
     return !call->rest->regions->force || c->lost.deleted ||
            !regions_are_all_upgraded(call->node->machine.regions) ||
            !(is_of_revoked_key(c) || was_trimmed(call, c, kv_value(now)));
+}
+
+/* Removes the markers that list a transit key's deleted versions, because they would hide the
+ * archived copies of versions that are being restored. */
+static void remove_deletion_markers(struct call *call, struct span ring_key, struct txn *t)
+{
+    struct span from = keyring_archive_key_prefix(KEYRING_DELETED, ring_key, &call->arena);
+    txn_delete(t, from, kv_prefix_end(from, &call->arena));
 }
 
 void conflict_archive_replaced_keyring(struct call *call, const struct region_conflict *c,
                                        struct txn *t)
 {
     const struct kv_version *now = kv_get(call->node->machine.kv, c->key, 0);
-    if (!now)
-        return;
-    struct keyring_entry keep =
-        keyring_find_keys_lost_in_conflict(c->key, kv_value(now), c->value, false, &call->arena)
-            .keep;
-    if (!keep.name.len)
-        return;
-    t->ops[t->n_ops++] =
-        (struct kv_op){ .type = KV_OP_PUT, .put = { .key = keep.name, .value = keep.value } };
-    /* Remove the markers that list this key ring's deleted versions. A version that we archive here
-     * may have been deleted and later restored, and its old marker would hide the archived copy. */
-    struct span deletions = keyring_archive_key_prefix(KEYRING_DELETED, c->key, &call->arena);
-    txn_delete(t, deletions, kv_prefix_end(deletions, &call->arena));
+    struct keyring_entry keep = { 0 };
+    if (now)
+        keep =
+            keyring_find_keys_lost_in_conflict(c->key, kv_value(now), c->value, false, &call->arena)
+                .keep;
+    if (keep.name.len)
+        t->ops[t->n_ops++] =
+            (struct kv_op){ .type = KV_OP_PUT, .put = { .key = keep.name, .value = keep.value } };
+    if (keep.name.len || (!c->lost.deleted && is_of_revoked_key(c)))
+        remove_deletion_markers(call, c->key, t);
+    else if (!c->lost.deleted && keyring_is_transit_archive_entry(c->key))
+        remove_deletion_markers(call, keyring_transit_key_of_archive_entry(c->key, &call->arena),
+                                t);
 }
 
 bool conflict_can_merge_keyring(struct call *call, const struct region_conflict *c)
