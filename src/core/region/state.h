@@ -80,7 +80,8 @@ void region_enable_durable_denylists(struct region_state *s, bool enabled);
 void region_enable_restore_rules(struct region_state *s, bool enabled);
 
 /* From cluster version 24 on, a restamp is cancelled if the region cannot catch up with the other
- * regions (restamp.c). Call before each region command. */
+ * regions (restamp.c), and a deleted transit key's archived versions are saved as conflicts
+ * (keyring.c). Call before each region command. */
 void region_enable_restamp_cancellation(struct region_state *s, bool enabled);
 
 /* Returns the name of the user that the last command deleted through anti-entropy, or an empty

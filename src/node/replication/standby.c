@@ -44,7 +44,7 @@ const char *region_inactive_reason(const struct node *n)
         return NULL;
     if (region_is_on_standby(n))
         return "this cluster is on standby for its region";
-    uint8_t removal = regions_local_region_removal_reason(n->machine.regions);
+    enum writer_retirement_reason removal = regions_local_region_removal_reason(n->machine.regions);
     if (removal == REGION_END_LEFT)
         return "this region was drained and removed";
     return removal ? "the other regions have removed this region" : NULL;
