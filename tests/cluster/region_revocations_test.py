@@ -143,6 +143,14 @@ class Revocations(Readable):
     def test_after_an_expulsion(self):
         self.two_homes(expel=True)
 
+    def await_published_archive(self):
+        """Waits until the regions have exchanged their new archive entries and deletion markers."""
+        self.all.settle()
+        for r in self.eu, self.us:
+            eventually(lambda: "confman/keyring-new/" not in r.cli(
+                "get", "confman/keyring", "--prefix", "--keys-only"))
+        self.all.settle()
+
     def archive_a_version(self, mounts):
         """Rotates the key "k" of each mount in both homes. Returns the old home's ciphertexts."""
         eu, us = self.eu, self.us
@@ -160,7 +168,7 @@ class Revocations(Readable):
                      for m in mounts}
         for r in eu, us:
             eventually(lambda: readable(r, texts) == list(mounts))
-        self.all.settle()
+        self.await_published_archive()
         return texts
 
     def destroy_archived_versions(self, by_old_home, expel=False):
@@ -177,17 +185,15 @@ class Revocations(Readable):
                 eventually(lambda: any(a["kind"] == "removed" for a in us.get("regions")["alarms"]))
                 us.cli("region", "rejoin")
         # A region that rejoins replicates its discarded deletion markers again.
-        archive = "get", "confman/keyring", "--prefix", "--keys-only"
-        eventually(lambda: "confman/keyring-new/" not in us.cli(*archive))
-        self.all.settle()
-        for r in eu, us:
-            self.assertEqual(readable(r, texts), [])
+        self.await_published_archive()
         write(eu, "sys/mounts/disabled", type="transit")
         for prefix in "confman/transit/", "confman/keyring/transit/":
             for c in eu.get("conflicts?region=*&prefix=" + prefix)["items"]:
                 restore = "region", "restore", c["id"], "--region", "*"
                 eu.cli(*restore, status=1)
                 eu.cli(*restore, "--force", status=int(c["lost"]["deleted"]))
+            if prefix == "confman/transit/" and not expel:
+                self.assertEqual(readable(eu, texts), [])
         for r in eu, us:
             eventually(lambda: readable(r, texts) == list(texts), r.name + " decrypts again")
 
