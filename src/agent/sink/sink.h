@@ -115,7 +115,7 @@ bool sink_entry_is_up_to_date(struct target *t, const struct sink_entry *e,
  * the value, or an SQL trigger may have changed the timestamp. */
 bool sink_entry_was_written_from_change(struct target *t, const struct sink_entry *e,
                                         const struct feed_change *c);
-/* True if the entry exists at the target, and is one that this sink's settings tell it to copy. */
+/* True if the entry exists at the target and matches this sink's settings for what to copy. */
 bool sink_entry_is_in_scope(const struct target *t, const struct sink_entry *e);
 /* Returns the first entry, starting at e, that is present and selected by the sink's settings, or
  * NULL. */

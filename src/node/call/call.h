@@ -104,7 +104,7 @@ struct call {
     uint8_t conflicts; /* Lost attempts of the write that is proposed next (call_begin_retry). */
     /* A saved raw write, to be checked again if a concurrent write invalidates its guard check. */
     struct fenced_write *fenced;
-    /* The user whose rate limit also applies, because they created the call's Vault token; or
+    /* The login that the Vault token descends from, for rate limits and the audit log; or
      * NULL. */
     const struct span *token_owner;
     bool audited;  /* True once the outcome of the current attempt is in the audit log. */

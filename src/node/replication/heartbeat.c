@@ -84,7 +84,7 @@ static void send_vectors(struct region *r, struct channel *c)
     }
 }
 
-/* Tells the peer the newest record number of each region that the peer cannot reach. The peer
+/* Sends the peer the newest record number of each region that the peer cannot reach. The peer
  * receives those regions' records through us, and needs the numbers to compute how stale its copy
  * is. */
 static void send_progress_of_others(struct region *r, struct channel *c)
