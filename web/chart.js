@@ -25,12 +25,13 @@ export function chart(view, title, format, least) {
   const figure = h("b", {}, "–"),
     canvas = h("canvas", { role: "img", "aria-label": title });
   const [scale, from] = [h("span", { class: "label" }), h("span")];
+  const blank = h("span", { class: "hint blank" }, "Not enough data yet");
   const node = h(
     "div",
     { class: "chart" },
     h("p", { class: "with" }, h("span", { class: "hint grow cut" }, title), figure),
     scale,
-    h("div", { class: "plot" }, canvas),
+    h("div", { class: "plot" }, canvas, blank),
     h("p", { class: "with label" }, from, h("span", { class: "end" }, "now")),
   );
   const callbacks = {
@@ -55,6 +56,7 @@ export function chart(view, title, format, least) {
     const max = points.at(-1)?.x ?? Date.now(),
       min = Math.max(max - HOUR_MS, Math.min(points[0]?.x ?? max, max - SPAN_LEAST_MS));
     const [accent, soft] = [canvas, scale].map((x) => getComputedStyle(x).color);
+    blank.hidden = known.length > 1; // a line needs two points
     figure.textContent = known.length ? format(known.at(-1).y) : "–";
     scale.textContent = `scale 0–${format(top).replace(/\.0\b/, "")}`;
     from.textContent = clock(min);

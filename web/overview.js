@@ -63,8 +63,12 @@ function memberState({ id }) {
   const x = health.report?.members.find((y) => y.id === id);
   if (!x || x.state === "unknown") return ["idle", "not checked"];
   if (x.state !== "up") return ["warn", x.state === "down" ? "does not answer" : "not started"];
-  if (health.report.findings.some((f) => f.check === "lag" && f.member === x.name))
-    return ["warn", `${count(x.lag)} entries behind`];
+  const { findings } = health.report;
+  const found = (check) => findings.some((f) => f.check === check && f.member === x.name);
+  if (found("lag")) return ["warn", `${count(x.lag)} entries behind`];
+  // A member that is cut off from the leader has a lag of 0 if it knows of no newer entries.
+  if (findings.some((f) => f.check === "quorum")) return ["warn", "up, no quorum"];
+  if (found("members")) return ["warn", "up, with a connection problem"];
   return ["good", x.role !== "voter" ? x.role : x.lag === undefined ? "up" : "in sync"];
 }
 

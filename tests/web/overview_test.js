@@ -49,6 +49,44 @@ module.exports = {
     for (const page of pages) (await problem(page).waitFor({ state: "hidden" }), await close(page));
   },
 
+  async a_frozen_member_majority_leaves_no_member_in_sync() {
+    const [survivor, ...frozen] = JSON.parse(process.env.PAGE_MEMBERS);
+    const page = await open("", {}, survivor.url);
+    const inSync = page.getByText("in sync", { exact: true });
+    await inSync.first().waitFor();
+    for (const m of frozen) process.kill(m.pid, "SIGSTOP");
+    try {
+      await page.see("up, no quorum");
+      assert.equal(await inSync.count(), 0);
+    } finally {
+      for (const m of frozen) process.kill(m.pid, "SIGCONT");
+    }
+    await page.see("Reads and writes work");
+    await inSync.first().waitFor();
+    page.wrong = page.wrong.filter((x) => !/status of 50[34]/.test(x));
+    await close(page);
+  },
+
+  async a_chart_without_data_says_so() {
+    const page = await open("#/configs");
+    let writes = [null, 1];
+    await page.route("**/metrics", (route) => route.fulfill({ status: 503, body: "" }));
+    const figures = () => ({ until: "2100-01-01T00:00:00Z", step_ms: 10000, series: { writes } });
+    await page.route("**/v1/figures", (route) => route.fulfill({ json: figures() }));
+    await page.visit("#/overview");
+    const note = page.locator(".chart", { hasText: "Writes/s" }).getByText("Not enough data yet");
+    await page.see("Reads and writes work");
+    await note.waitFor();
+    await accessible(page);
+    writes = [1, 2];
+    await page.reload();
+    await page.see("Reads and writes work");
+    await note.waitFor({ state: "hidden" });
+    await page.unrouteAll({ behavior: "ignoreErrors" });
+    page.wrong = page.wrong.filter((x) => !x.includes("status of 503"));
+    await close(page);
+  },
+
   async how_old_it_is_that_a_server_shows() {
     const page = await open("#/configs");
     const old = page.locator(".old");
