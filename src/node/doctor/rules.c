@@ -182,9 +182,14 @@ static void report_down(struct doctor_report *r, const struct doctor_member *m)
         r->arena, "%sCheck that it runs and that %s can reach %s.",
         m->voter && v.reachable == v.needed ? "If one more member fails, writes stop. " : "",
         c->self->name, m->peer);
+    /* `confman join` needs the cluster CA. A member that never started needs no replacement. */
+    const char *remedy = c->has_ca && !unstarted
+                             ? ", run confman join-token create, and then on a new machine: "
+                               "confman join TOKEN --replace"
+                             : ": confman member remove";
     if (has_quorum(c))
-        f->action = arena_format(r->arena, "%s If it is gone for good: confman member remove %s",
-                                 f->action, m->name);
+        f->action =
+            arena_format(r->arena, "%s If it is gone for good%s %s", f->action, remedy, m->name);
     f->since_ms = m->silent_ms && !unstarted ? c->now_ms - m->silent_ms : 0;
 }
 

@@ -97,6 +97,17 @@ TEST(doctor_advice_is_no_problem)
     EXPECT(says("backups are off on a, b, z") && says("shop/") && says("cluster version is 11"));
 }
 
+TEST(doctor_advises_how_to_replace_a_lost_member)
+{
+    reset();
+    silence(z, DOCTOR_DOWN, 0);
+    EXPECT(says("gone for good: confman member remove z") && !says("--replace"));
+    c.has_ca = true;
+    EXPECT(says("confman join TOKEN --replace z") && !says("member remove"));
+    silence(z, DOCTOR_UNSTARTED, 0);
+    EXPECT(says("confman member remove z") && !says("--replace"));
+}
+
 TEST(doctor_quorum)
 {
     reset();
