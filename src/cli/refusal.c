@@ -4,6 +4,7 @@
 #include <unistd.h>
 #include "base/buf.h"
 #include "base/err.h"
+#include "cli/contexts.h"
 #include "cli/message.h"
 #include "cli/missing.h"
 #include "cli/output.h"
@@ -210,6 +211,14 @@ static bool is_denied_flag_switch(const struct options *o, enum err e)
            (strcmp(o->args[0], "disable") == 0 || strcmp(o->args[0], "enable") == 0);
 }
 
+/* True if the server rejected a stored login that the context's password file should have renewed.
+ * The error of that renewal is not printed (see client_try_next_member). */
+static bool is_failed_renewal(const struct options *o, enum err e)
+{
+    return e == ERR_AUTH_TOKEN && !o->token && !o->user && o->context &&
+           o->context->login_is_renewable;
+}
+
 void cli_print_server_error_hint(const struct options *o, const char *code, const char *text)
 {
     struct buf b;
@@ -226,6 +235,13 @@ void cli_print_server_error_hint(const struct options *o, const char *code, cons
     if (may_be_placeholder(o, find_error(code, text)))
         hint = "if ${...} in this file is not meant as a reference to a config, add "
                "--references-as-text";
+    if (is_failed_renewal(o, find_error(code, text))) {
+        cli_error(EXIT_DONE,
+                  "the session has ended: check that %s has the current password of user %s, and "
+                  "run `confman login`",
+                  o->context->password_file, o->context->user);
+        return;
+    }
     if (!hint || cli_explain_not_found(o, find_error(code, text)))
         return;
     buf_open(&b, &cli_heap);

@@ -284,7 +284,10 @@ class TwoServers(Home):
         self.assertIn("session has ended", self.cli("put", "k", "v", status=1))
         end_login()
         (self.home / "pw").write_text("wrong\n")
-        self.assertIn("session has ended", self.cli("put", "k", "v", status=1))
+        for line in "put k v", "config list":
+            self.assertIn("/pw has the current password of user root",
+                          self.cli(*line.split(), status=1))
+        self.assertIn("correct --token", self.cli("put", "k", "v", "--token", "ended.2", status=1))
         self.assertIn("still run as root", self.attempt("logout").stderr)
         end_login("--user", "root:pw")
         self.cli("context", "delete", "own")
