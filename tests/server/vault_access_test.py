@@ -496,6 +496,26 @@ class ImportTest(Case):
                          ["odd/k\\x00x", "sys/mounts/cut/", "sys/policies/acl/cut"], done)
         self.assertEqual(self.root.read("odd/k"), dict(v="a\0b"))
 
+    def test_a_replaced_default_policy_is_named(self):
+        source, target, path = Confman(), Confman(), "sys/policies/acl/default"
+        self.addCleanup(source.close)
+        self.addCleanup(target.close)
+
+        def run():
+            return subprocess.run(
+                [confman_bin(), "secret", "import", "--from-vault", source.url, "--endpoint",
+                 target.node.endpoint, "--user", "root:pw"], check=False, text=True,
+                env=dict(VAULT_TOKEN=source.token), capture_output=True).stdout
+        self.assertIn("policies: 0 created, 0 updated", run())
+        source.write(path, policy="# first")
+        printed = run()
+        self.assertIn("policies: 0 created, 1 updated", printed)
+        self.assertIn(f"Updated {path}, which still had confman's default values.", printed)
+        self.assertIn("policies: 0 created, 0 updated", run())
+        source.write(path, policy="# second")
+        self.assertIn(path + ": it differs in confman", run())
+        self.assertEqual(target.read(path)["policy"], "# first")
+
     def test_repeated_import(self):
         """From another confman, which speaks Vault's API."""
         target = Confman()

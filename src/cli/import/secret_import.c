@@ -38,6 +38,8 @@ struct import {
     const char *why;
     int status; /* anything but EXIT_DONE aborts the import, e.g. if a server is unreachable */
     json_t *counts, *left;
+    /* Paths of the items that were updated because they still had confman's default values. */
+    json_t *replaced_defaults;
     const char *mount; /* the mount being copied, with its trailing slash */
     json_t *batch;
     size_t batch_bytes;
@@ -152,6 +154,9 @@ static void report(struct import *im)
                jsonr_get_integer(value, "created"), jsonr_get_integer(value, "updated"),
                jsonr_get_integer(value, "unchanged"));
     }
+    for (size_t i = 0; i < json_array_size(im->replaced_defaults); i++)
+        print_name(span_text(TEXT(im, "Updated %s, which still had confman's default values.",
+                                  json_string_value(json_array_get(im->replaced_defaults, i)))));
     if (json_object_size(im->left))
         printf("Left behind (%zu):\n", json_object_size(im->left));
     json_object_foreach(im->left, name, value)
@@ -221,10 +226,10 @@ static void sync_settings(struct import *im, const char *kind, const char *path,
     json_object_del(there, "name");
     if (!is_new && !differs)
         count(im, kind, "unchanged");
-    else if (untouched || option_flag(&im->options, "overwrite"))
-        store(im, kind, path, json_incref(there), is_new);
-    else
+    else if (!untouched && !option_flag(&im->options, "overwrite"))
         report_skipped(im, path, "it differs in confman; --overwrite replaces it");
+    else if (store(im, kind, path, json_incref(there), is_new) && untouched && !is_new)
+        json_array_append_new(im->replaced_defaults, json_string_nocheck(path));
     json_decref(here);
     json_decref(there);
 }
@@ -646,8 +651,8 @@ int secret_import(const struct options *o, struct arena *arena)
         return status != EXIT_DONE ? status : EXIT_UNREACHABLE;
     cli_heap.wipes = true;
     buf_open(&im.answer, &cli_heap);
-    json_t *all = json_pack("[ooo]", im.counts = json_object(), im.left = json_object(),
-                            im.batch = json_object());
+    json_t *all = json_pack("[oooo]", im.counts = json_object(), im.left = json_object(),
+                            im.replaced_defaults = json_array(), im.batch = json_object());
     copy_engines(&im, false);
     each_in(&im, "sys/policies/acl/", copy_policy);
     each_in(&im, "sys/policies/password/", copy_policy);
