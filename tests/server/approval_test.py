@@ -42,9 +42,9 @@ class ApprovalTest(unittest.TestCase):
         self.assertEqual(answer["code"] if status >= 400 else None, code, answer)
         return answer
 
-    def cli(self, *args):
+    def cli(self, *args, user="root"):
         return subprocess.run([confman_bin(), *args, "--endpoint", self.node.endpoint, "--user",
-                               "root:pw"], capture_output=True, text=True, timeout=SECONDS)
+                               user + ":pw"], capture_output=True, text=True, timeout=SECONDS)
 
     def put(self, key, value, environment=None):
         self.call("PUT", f"config/{key}?environment={environment or self.base}", {"value": value})
@@ -206,6 +206,31 @@ class ApprovalTest(unittest.TestCase):
             self.assertEqual(self.call("POST", path + ":approve", {})["approvals"]["given"], [])
         self.call("POST", path + ":publish", {}, "draft_state")
         self.assertIn("root does not count: authors", self.cli("draft", "show", path[7:]).stdout)
+
+    def test_an_author_is_told_that_the_approval_does_not_count(self):
+        self.guard()
+        path = self.propose({"key": "pay/limit", "value": 2})
+        printed = self.cli("draft", "approve", path[7:]).stdout
+        self.assertIn("approvals: 0 of 1", printed)
+        self.assertIn("root does not count: authors cannot approve their own draft", printed)
+        self.call("POST", path + ":publish", {}, "draft_state")
+
+    def test_a_denied_publisher_learns_the_verb_only_if_allowed_to_read(self):
+        self.guard()
+        path = self.propose({"key": "own/limit", "value": 1}, {"key": "pay/limit", "value": 2})
+        for user, readable in ("reader", "pay/"), ("outsider", "other/"):
+            self.call("PUT", "roles/" + user, {"grants": [
+                {"environment": self.prod, "prefix": "own/", "verbs": ["read", "publish"]},
+                {"environment": self.prod, "prefix": readable, "verbs": ["read"]}]})
+            self.call("PUT", "users/" + user, {"roles": [user]})
+            self.call("POST", f"users/{user}?action=password", {"password": "pw"})
+        for _ in "before the approval", "after it":
+            self.assertIn(f"the verb publish or write on pay/limit in environment {self.prod}",
+                          self.cli("draft", "publish", path[7:], user="reader").stderr)
+            refusal = self.cli("draft", "publish", path[7:], user="outsider").stderr
+            self.assertIn("permission denied", refusal)
+            self.assertNotIn("pay/", refusal)
+            self.call("POST", path + ":approve", {}, user="rev")
 
     def test_a_newly_reached_value(self):
         for key in ("pay/limit", "port"):

@@ -299,6 +299,10 @@ enum err draft_authorize_read_of_all_keys(const struct change_set *c, struct spa
 /* Checks that, for every key, the caller can both put and delete it or has the "publish"
  * permission. */
 enum err draft_authorize_publish(const struct change_set *c) MUST_CHECK;
+/* Returns a message that names the permission which the caller lacks to publish the changes.
+ * Returns NULL if the caller cannot read all of them, because the message would reveal a key. */
+const char *draft_explain_missing_publish_permission(const struct change_set *c,
+                                                     struct arena *arena);
 /* Checks that as_user (empty for the caller) can propose the changes. Each key needs one of the
  * permissions put, delete, "propose", "approve" or "publish". Write access to the key
  * "confman/draft" (without the trailing slash) also suffices. */

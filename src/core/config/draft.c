@@ -356,8 +356,7 @@ static void require_reviewer(struct change_set *c, const struct kv *kv, struct a
 static void require_publisher(struct change_set *c, struct arena *arena)
 {
     enum err e = draft_authorize_publish(c);
-    const char *why =
-        e == ERR_OK ? NULL : draft_explain_missing_admin_permission(c, c, "publishing", arena);
+    const char *why = e == ERR_OK ? NULL : draft_explain_missing_publish_permission(c, arena);
     if (why)
         add_error(c, e, why);
     else

@@ -98,6 +98,26 @@ const char *draft_explain_missing_admin_permission(const struct change_set *c,
     return NULL;
 }
 
+const char *draft_explain_missing_publish_permission(const struct change_set *c,
+                                                     struct arena *arena)
+{
+    const char *why = draft_explain_missing_admin_permission(c, c, "publishing", arena);
+    if (why || draft_authorize_read_of_all_keys(c, SPAN_NONE, arena) != ERR_OK)
+        return why;
+    struct change_set one = *c;
+    for (one.n = 1; one.items < c->items + c->n; one.items++) {
+        enum reference_kind kind;
+        struct span environment, name;
+        if (draft_authorize_publish(&one) != ERR_OK &&
+            link_parse_store_key(one.items->key, &kind, &environment, &name))
+            return arena_format(arena,
+                                "permission denied: publishing the draft needs the verb publish or "
+                                "write on %.*s in environment %.*s",
+                                SPAN_ARG(name), SPAN_ARG(environment));
+    }
+    return NULL;
+}
+
 enum err draft_authorize_propose(const struct change_set *c, struct span as)
 {
     static const enum keys_prefix_id rights[] = { KEYS_PROPOSE, KEYS_APPROVE, KEYS_PUBLISH };
