@@ -82,8 +82,15 @@ const idOf = ({ time, revision, changes: [c] }) =>
   );
 /** @type {(event: any) => string} */
 export const eventAddress = (e) => address("timeline", { around: e.time, event: idOf(e) });
+/**
+ * Splits the `about` field of a rollout's event, such as "rollout 3, wave 2 of 4", into
+ * "rollout 3" and "wave 2 of 4". Events before the first wave have no second part.
+ * @type {(about: string) => string[]}
+ */
+const rolloutAndWave = (about) => about.split(", ");
 /** @type {(change: any) => string} */
-const nameOf = ({ kind, name = "" }) => {
+const nameOf = ({ kind, name = "", about }) => {
+  if (kind === "rollout") return `${rolloutAndWave(about)[0]} of ${name}`;
   if (kind === "maintenance") return `maintenance of ${name.split("/").pop()}`;
   return hasValue({ kind }) ? name : kind === "flagset" ? "segments" : `${kind} ${name}`.trim();
 };
@@ -129,6 +136,11 @@ export async function addValues(events) {
 /** @type {(change: any) => string} */
 const actionOf = (c) => {
   if (c.kind === "maintenance") return c.action === "deleted" ? "ended" : "began";
+  if (c.kind === "rollout") {
+    const wave = rolloutAndWave(c.about)[1],
+      action = c.action === "undone" ? "rolled back" : c.action;
+    return wave ? `${action} ${c.action === "advanced" ? "to" : "in"} ${wave}` : action;
+  }
   if (c.kind === "quota" && c.about)
     return (
       `${c.action}: ` +

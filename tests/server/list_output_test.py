@@ -8,7 +8,7 @@ import unittest
 
 import pytest
 
-from lib.node import confman_bin, confman_only
+from lib.node import confman_bin, confman_only, wait_until
 from lib.vault import vault_node
 from lib.web import curl
 
@@ -58,6 +58,21 @@ class ListOutputTest(CommandTest):
         for command in ("config environment flag secret service draft rollout batch schema guard "
                         "quota lease user role service-account alarm sink").split():
             self.assertRegex(self.terminal(command, "list")[0], "^[A-Z][A-Z ]+$", command)
+
+    def test_rollout_events_in_the_timeline(self):
+        self.cli("flag", "set", "waved", '{"percentage": 0}')
+        rollout = json.loads(self.cli("rollout", "start", "waved", '{"percentage": 100}', "--flag",
+                                      "--waves", "10%", "--json"))["id"]
+
+        def piped():
+            return self.cli("timeline", "--kind", "rollout")
+
+        wait_until(lambda: f"waved advanced: rollout {rollout}, wave 1 of 2" in piped(), 60,
+                   "the first wave")
+        self.cli("rollout", "abort", str(rollout))
+        shown = "\n".join(self.terminal("timeline", "--kind", "rollout"))
+        for action in "started", "advanced to wave 1 of 2", "rolled back in wave 1 of 2":
+            self.assertRegex(shown, f"(?m)rollout {rollout} of default/waved {action}$")
 
     def test_times_and_sizes(self):
         self.cli("secret", "put", "timed", "a=b")

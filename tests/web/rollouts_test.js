@@ -35,6 +35,9 @@ module.exports = {
     await press("Roll back", page.getByRole("dialog"));
     await page.getByText("Rolled back in wave 1 of 3. Too slow.").waitFor();
     assert.equal(await value(), false);
+    await page.visit("#/timeline?kind=rollout&find=rolled");
+    for (const action of ["started", "advanced to wave 1 of 3", "rolled back in wave 1 of 3"])
+      await page.getByTitle(new RegExp(`^rollout \\d+ of rolled in default: ${action}$`)).waitFor();
     await api("DELETE", `drafts/${id}`);
     await api("DELETE", "flags/rolled");
     await close(page);

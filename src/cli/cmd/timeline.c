@@ -37,8 +37,26 @@ static void append_time(const char *utc, struct buf *out)
     buf_text(out, text);
 }
 
+/* Appends a rollout's event as a sentence: "rollout 3 of prod/limit advanced to wave 2 of 4". The
+ * event's `about` field is "rollout 3, wave 2 of 4", or "rollout 3" before the first wave. */
+static void append_rollout_event(const json_t *c, struct buf *out)
+{
+    const char *about = jsonr_get_string(c, "about"), *action = jsonr_get_string(c, "action");
+    int id_length = (int)strcspn(about, ",");
+    buf_format(out, "%.*s of %s/%s %s", id_length, about, jsonr_get_string(c, "environment"),
+               jsonr_get_string(c, "name"), strcmp(action, "undone") == 0 ? "rolled back" : action);
+    if (about[id_length])
+        buf_format(out, " %s%s", strcmp(action, "advanced") == 0 ? "to" : "in",
+                   about + id_length + 1);
+}
+
 static void append_change(const json_t *c, struct buf *out)
 {
+    /* Output to a pipe keeps the same layout for every kind, because scripts depend on it. */
+    if (strcmp(jsonr_get_string(c, "kind"), "rollout") == 0 && terminal_stdout_is_tty()) {
+        append_rollout_event(c, out);
+        return;
+    }
     const char *scope = jsonr_get_string(c, "environment"), *about = jsonr_get_string(c, "about");
     json_t *version = json_object_get(c, "version");
     scope = scope[0] ? scope : jsonr_get_string(c, "namespace");
