@@ -2,10 +2,11 @@
 import base64
 import json
 import os
+import subprocess
 import unittest
 import urllib.parse
 
-from lib.node import Node, confman_only
+from lib.node import Node, confman_bin, confman_only, wait_until
 from lib.web import curl
 
 OFF = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
@@ -187,6 +188,25 @@ class SearchTest(unittest.TestCase):
         self.assertEqual(changes("edited"),
                          [(2, "details compacted", "root"), (2, None, None), (1, None, None)])
         self.assertEqual(changes("kept"), [(2, None, "part"), (1, None, None)])
+
+    def test_a_key_rotation_does_not_give_a_secret_another_author(self):
+        self.enable_authentication([dict(namespace="secret", prefix="", verbs=["write"])])
+        self.sign_in("part")
+        self.call("PUT", "/v1/secrets/rotated", dict(data=dict(password="x")))
+        self.sign_in("root")
+        subprocess.run([confman_bin(), "secret", "rotate", "--endpoint", self.node.endpoint,
+                        "--user", "root:pw"], check=True, capture_output=True)
+
+        def events():
+            return self.call("GET", "/v1/timeline?prefix=rotated")["items"]
+
+        wait_until(lambda: len(events()) == 2, 60, "the re-encryption")
+        self.assertEqual([x.get("updated_by") for x in self.items()], ["part"])
+        self.call("POST", "/v3/kv/compaction",
+                  dict(revision=events()[0]["revision"], physical=True))
+        self.assertEqual([x.get("updated_by") for x in self.items()], [None])
+        self.assertEqual([(e["changes"][0].get("about"), e.get("by") or None) for e in events()],
+                         [("re-encrypted", "server"), (None, None)])
 
     def test_bad_queries(self):
         for query in ("kind=key", "limit=0", "limit=1001", "page_token=!", "page_token=CWE", "x=1",
