@@ -150,6 +150,8 @@ class FlagCommandsTest(ServerTest):
                 ({"fractional": [["on", 99.5], ["off", 0.5]]}, "weights must be integers"),
                 ({"fractional": [WHO, [WHO, 0.5]]}, "weights must be integers"),
                 ({"fractional": [["on", "50"], ["off", 50]]}, "not a number"),
+                ({"fractional": [["on", None], ["off", 50]]}, "not a number"),
+                ({"starts_with": [WHO, None]}, "both strings"),
                 ({"fractional": [WHO, ["on", 0], ["off", 0]]}, "above 0"),
                 ({"fractional": [["on", 2**31 - 1], ["off", 1]]}, "add up"),
                 ({"fractional": [[], ["on"]]}, "is empty"),
@@ -171,6 +173,23 @@ class FlagCommandsTest(ServerTest):
                 flag({"if": [{"sem_ver": [WHO, "^", "v1.2"]}, "on"]}),
                 flag({"if": [{"try": [{"starts_with": [WHO, 1]}, False]}, "on"]}))):
             self.assertEqual(self.put("never", f"good{i}", definition).status, 201, definition)
+
+    def test_results_that_cannot_name_a_variant(self):
+        for i, rule in enumerate((
+                {"fractional": [[1, 1]]}, {"fractional": [WHO, [1, 1], [["on"], 1]]},
+                {"if": [WHO, 5, "off"]}, {"if": [WHO, ["on"], "off"]}, {"?:": [WHO, "on", {}]},
+                {"if": [WHO, "on", {"if": [WHO, 0]}]})):
+            answer = self.put("type", f"bad{i}", flag(rule))
+            self.assertEqual(answer.status, 422, rule)
+            self.assertIn("give a variant's name", answer.json["detail"])
+            self.assertEqual(self.put("type", f"bad{i}", flag(rule, kill=True)).status, 201, rule)
+        # flagd's test data has the first two rules.
+        for i, rule in enumerate((
+                {"fractional": [["on", 1], [1, 1]]}, {"fractional": [["on", -50], ["off", 100]]},
+                {"if": [1, "on", [], "off", None]}, {"if": [{"if": [WHO, 1, 0]}, "on"]},
+                {"fractional": [7, {"if": [WHO, ["on", 1], ["off", 1]]}]},
+                {"if": [{"starts_with": [WHO, {"$ref": "prefix"}]}, "on"]})):
+            self.assertEqual(self.put("type", f"good{i}", flag(rule)).status, 201, rule)
 
     def test_stored_flag_with_decimal_weights(self):
         split = {"fractional": [["on", 99.5], ["off", 0.5]]}

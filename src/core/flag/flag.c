@@ -368,6 +368,43 @@ enum err flag_compile(struct span name, struct span json, struct shared_rules *s
     return e;
 }
 
+static bool gives_non_variant(const struct fval *rule);
+
+/* True if no entry of a "fractional" can name a variant. One such entry is not enough, because
+ * flagd's schema allows it. */
+static bool split_gives_non_variant(const struct fval *args)
+{
+    bool any = false;
+    for (uint32_t i = 0; i < args->n; i++) {
+        const struct fval *entry = &args->items[i];
+        if (entry->type != FVAL_LIST && i == 0)
+            continue; /* the value to hash */
+        if (entry->type != FVAL_LIST || !entry->n || !gives_non_variant(&entry->items[0]))
+            return false;
+        any = true;
+    }
+    return any;
+}
+
+/* True if the rule has a constant number, list or object where it must give a variant's name. Only
+ * "if" and "fractional" are followed, because other operations may discard such a value. The rule
+ * has been compiled, which limits its depth. */
+static bool gives_non_variant(const struct fval *rule)
+{
+    if (rule->type != FVAL_OBJECT || rule->n != 1)
+        return rule->type == FVAL_NUMBER || rule->type == FVAL_LIST || rule->type == FVAL_OBJECT;
+    struct span op = rule->members[0].name;
+    const struct fval *args = &rule->members[0].value;
+    if (args->type != FVAL_LIST)
+        return false;
+    if (span_is(op, "fractional"))
+        return split_gives_non_variant(args);
+    for (uint32_t i = 0; (span_is(op, "if") || span_is(op, "?:")) && i < args->n; i++)
+        if ((i % 2 || i + 1 == args->n) && gives_non_variant(&args->items[i]))
+            return true;
+    return false;
+}
+
 static enum err validate_targeting(struct span json, enum flag_bucketing bucketing,
                                    struct arena *arena, char *why)
 {
@@ -376,8 +413,14 @@ static enum err validate_targeting(struct span json, enum flag_bucketing bucketi
     char reason[FLAG_WHY_MAX];
     arena_open(&values, arena->alloc);
     enum err e = fval_read(json, &values, &def, reason);
+    const struct fval *rule = e == ERR_OK ? fval_find(&def, SPAN("targeting")) : NULL;
     if (e == ERR_OK)
-        e = rule_validate(fval_find(&def, SPAN("targeting")), bucketing, &values, reason);
+        e = rule_validate(rule, bucketing, &values, reason);
+    if (e == ERR_OK && rule->type == FVAL_OBJECT && rule->n == 1 && gives_non_variant(rule)) {
+        snprintf(reason, sizeof(reason),
+                 ": the rule gives a number, list or object; give a variant's name as a string");
+        e = ERR_FLAG_INVALID;
+    }
     if (e != ERR_OK)
         snprintf(why, FLAG_WHY_MAX, "/targeting%.*s", FLAG_WHY_MAX - 16, reason);
     arena_close(&values);

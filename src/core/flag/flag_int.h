@@ -43,11 +43,9 @@ struct rule {
     struct fval value;
 };
 
-/* True if the rule is a constant other than null. While shared rules are unknown, a $ref is
- * compiled as null, so null may stand for any value. */
 static inline bool rule_is_literal(const struct rule *r)
 {
-    return !r->op && !r->dynamic && r->value.type != FVAL_NULL;
+    return !r->op && !r->dynamic;
 }
 /* These return why the operation fails whatever the context is, or NULL. */
 const char *fractional_validation_error(const struct rule *rule, enum flag_bucketing bucketing);

@@ -162,11 +162,16 @@ static enum err compile_once(struct compiling *c, size_t index, const struct pla
     return e;
 }
 
+/* Stands for a $ref during validation, so that it is not taken for a constant. It is never run. */
+static const struct operator unknown_shared_rule = { "$ref", 0, NULL, NULL };
+
 static enum err compile_shared(struct compiling *c, const struct fval *name, const struct place *p,
                                int depth, struct rule *out)
 {
     long index = shared_rules_find(c->shared, fval_span(name));
     out->value = (struct fval){ .type = FVAL_NULL };
+    if (c->validates)
+        out->op = &unknown_shared_rule;
     if (!c->shared && name->type == FVAL_TEXT)
         return ERR_OK; /* they are not known: only the form is looked at */
     if (!c->shared || index < 0)
