@@ -18,7 +18,8 @@ struct registry_work {
     registry_done *done;
     struct loop_timer timer;
     struct journal_wait stored;
-    int64_t began_ms, accepted_ms, stamp;
+    int64_t began_ms; /* when the current attempt began */
+    int64_t accepted_ms, stamp;
     /* True if the write was run again because a concurrent request had registered the same instance
      * ID under another service. That happens at most once. */
     bool replanned;
@@ -129,6 +130,18 @@ static void stored(struct journal_wait *wait, enum err e)
     finish(w, e);
 }
 
+/* Handles a full journal on a member that has not been without a leader for long. The cluster may
+ * only be slow, and then the merge will soon make room. If the write has to give up, its earlier
+ * proposal may still be committed, so the error is a timeout. */
+static void await_journal_room(struct registry_work *w)
+{
+    enum { RETRY_MS = 100 };
+    if (loop_now_ms(w->call->node->loop) - w->began_ms < REQUEST_TIMEOUT_MS)
+        call_suspend(w->request, RETRY_MS);
+    else
+        call_refuse(w->request, ERR_TIMEOUT);
+}
+
 static void add_to_journal(struct registry_work *w)
 {
     static const char *const names[] = { "key" };
@@ -142,6 +155,10 @@ static void add_to_journal(struct registry_work *w)
         n->state.registry->partition->no_quorum_ms = loop_lasting_ms();
     enum err e =
         provisional_add_write(registry_get_mutable_provisional_writes(n), &w->ask, &origin);
+    if (e == ERR_JOURNAL_FULL && !registry_is_partitioned(n)) {
+        await_journal_room(w);
+        return;
+    }
     registry_publish_provisional_changes(n);
     audit_log_sensitive_read(w->call, "provisional", names, &w->instance.key, 1, e);
     w->stored.stored = stored;
@@ -331,6 +348,17 @@ static void committed(struct call_request *request, const struct reply *reply)
     }
 }
 
+/* A failed compare shows that the cluster has a quorum, and that the proposal will never take
+ * effect. So the time spent in the retry queue must not make the write provisional. */
+static bool on_conflict(struct call_request *request, const struct reply *reply)
+{
+    struct registry_work *w = request->context;
+    (void)reply;
+    loop_timer_clear(w->call->node->loop, &w->timer);
+    w->stamp = 0;
+    return true;
+}
+
 static void commit(struct registry_work *w, const struct txn *t)
 {
     struct node *n = w->call->node;
@@ -390,6 +418,8 @@ static void run(struct call_request *request)
     bool heartbeat = w->ask.op == CATALOG_CHECK_UPDATE;
     struct txn t;
     w->output_only = false;
+    if (request->conflicts)
+        w->began_ms = loop_now_ms(w->call->node->loop);
     if (heartbeat && !heartbeat_is_current(w))
         return;
     enum err e = plan(w, &t);
@@ -432,6 +462,7 @@ void registry_read_modify_write(struct call *call, const struct catalog_write *a
 {
     static const struct call_ops ops = { .describe = describe,
                                          .run = run,
+                                         .is_conflict = on_conflict,
                                          .committed = committed,
                                          .refused = refused,
                                          .gone = cancel_waits };
