@@ -1,6 +1,7 @@
 """Unconditional writes at a delayed follower commit although faster members keep conflicting."""
 import contextlib
 import itertools
+import json
 import os
 import socket
 import struct
@@ -18,6 +19,7 @@ from lib.protocols import Exchange
 
 pytestmark = pytest.mark.check
 Write = Callable[[Member], None]
+PROVISIONAL = "confman_service_provisional_writes_total"
 serial = itertools.count()
 consul_ports: dict[int, int] = {}
 
@@ -119,6 +121,94 @@ def test_of_concurrent_replacing_imports_one_remains(cluster: Cluster) -> None:
                      {f"k{i}": i}, {}, SECONDS) for i in range(8)]
     assert {exchange.read().status for exchange in sent} == {200}
     assert len(Request(slow.port, "GET", "/v1/export?format=json&prefix=file/").result()[1]) == 1
+
+
+def import_at(member: Member, query: str, file: dict[str, str], padding: int = 0) -> Exchange:
+    """Padding of more than 64 KiB makes the member compare the file in steps."""
+    body = json.dumps(file).encode() + b" " * padding
+    return Exchange(member.port, "POST", "/v1/import?format=json&" + query, body, {}, SECONDS)
+
+
+def exported(cluster: Cluster, prefix: str) -> object:
+    path = "/v1/export?format=json&consistency=linearizable&prefix=" + prefix
+    return Request(cluster.leader().port, "GET", path).result()[1]
+
+
+@pytest.mark.parametrize("sizes, padding", [
+    ((5, 5, 5), 70000), ((200, 20, 10), 0), ((200, 0, 30), 0), ((10, 300, 200), 70000)])
+def test_replacing_imports_of_any_size_do_not_mix(cluster: Cluster, sizes: tuple[int, ...],
+                                                  padding: int) -> None:
+    members = list(cluster.members.values())
+    cluster.delay([cluster.followers()[0].number], 15)
+    for turn in range(6):
+        prefix = "mix%d/" % next(serial)
+        files = [{f"{word}{i}": word for i in range(size)}
+                 for word, size in zip("xyz", sizes, strict=True)]
+        sent = [import_at(members[(turn + i) % 3], "replace=true&prefix=" + prefix, file, padding)
+                for i, file in enumerate(files)]
+        assert [exchange.read().status for exchange in sent] == [200] * 3
+        assert exported(cluster, prefix) in files
+
+
+def test_an_import_notices_another_that_only_deletes(cluster: Cluster) -> None:
+    """The files have too many unchanged keys for a compare of each."""
+    slow, old = cluster.followers()[0], {f"k{i}": "v" for i in range(150)}
+    assert import_at(slow, "prefix=cut/", old).read().status == 200
+    cluster.delay([slow.number], 50)
+    files = [{**old, "new": "v"}, dict(list(old.items())[1:])]
+    first = import_at(slow, "replace=true&prefix=cut/", files[0])
+    Request(slow.port, "GET", "/v1/config/host?consistency=linearizable").result()
+    second = import_at(cluster.leader(), "replace=true&prefix=cut/", files[1])
+    assert [first.read().status, second.read().status] == [200, 200]
+    assert exported(cluster, "cut/") in files
+
+
+def test_a_batch_starts_despite_steady_writers(cluster: Cluster) -> None:
+    def other_import(member: Member) -> None:
+        assert import_at(member, "prefix=other/", {"k": str(next(serial))}).read().status == 200
+
+    slow, fast = cluster.followers()
+    cluster.delay([slow.number], 15)
+    with writing(other_import, cluster.leader(), fast), writing(config, fast):
+        for count in 5, 200:
+            file = {f"file{i}": str(count) for i in range(count)}
+            assert import_at(slow, "prefix=plain/", file, 70000).read().status == 200
+
+
+def test_many_registrations_of_one_instance_commit(cluster: Cluster) -> None:
+    """Together they take longer than a member waits for a quorum."""
+    slow = cluster.followers()[0]
+    before = slow.metrics()[PROVISIONAL]
+    cluster.delay([slow.number], 5)
+    sent = [Exchange(slow.port, "POST", "/v1/register", dict(service="s", id="i", port=1 + i), {},
+                     SECONDS) for i in range(250)]
+    assert {exchange.read().status for exchange in sent} == {200}
+    assert slow.metrics()[PROVISIONAL] == before
+
+
+def test_registrations_on_a_slow_cluster_wait_for_room_in_the_journal(cluster: Cluster) -> None:
+    """A commit takes more than 1 s, and the journal holds only 80 writes of one instance."""
+    slow = cluster.followers()[0]
+    before = slow.metrics()[PROVISIONAL]
+    cluster.delay([slow.number], 600)
+    sent = [Exchange(slow.port, "POST", "/v1/register", dict(service="s", id="j", port=1 + i), {},
+                     SECONDS) for i in range(100)]
+    wait_until(lambda: slow.metrics()[PROVISIONAL] >= before + 80, SECONDS, "the journal is full")
+    cluster.delay([slow.number], 0)
+    assert {exchange.read().status for exchange in sent} == {200}
+
+
+def test_many_raw_writes_under_a_guard_commit(cluster: Cluster) -> None:
+    """A raw write of a reference conflicts with every other, whatever its key."""
+    slow = cluster.followers()[0]
+    cluster.delay([slow.number], 0)
+    put(slow.port, "guards/guarded/", {"refuse_raw": True})
+    sent = [Exchange(slow.port, "POST", "/v3/kv/put",
+                     dict(key=b64(f"confman/config/default/raw/{i}"), value=b64("${host}")), {},
+                     SECONDS) for i in range(300)]
+    statuses = {exchange.read().status for exchange in sent}
+    assert Request(slow.port, "DELETE", "/v1/guards/guarded/").result()[0] < 300
+    assert statuses == {200}
 
 
 def test_a_waiting_write_survives_a_half_close_but_not_a_reset(cluster: Cluster) -> None:

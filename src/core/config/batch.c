@@ -150,6 +150,42 @@ int64_t batch_find_overlapping(const struct change_set *c, const struct kv *kv, 
     return 0;
 }
 
+/* True if the transaction at `revision` changed a key below one of the prefixes. Only the first
+ * KV_OPS_MAX changes are read, because an import or rollback in one transaction has no more. */
+static bool revision_changes_prefixes(const struct kv *kv, int64_t revision,
+                                      const struct span *prefixes, size_t n_prefixes)
+{
+    const struct kv_version *changes[KV_OPS_MAX];
+    size_t n = kv_past(kv, &(struct kv_cursor){ .revision = revision }, changes, KV_OPS_MAX);
+    for (size_t i = 0; i < n && changes[i]->mod_revision == revision; i++)
+        for (size_t k = 0; k < n_prefixes; k++)
+            if (span_starts(kv_key(changes[i]), prefixes[k]))
+                return true;
+    return false;
+}
+
+/* An import or rollback in one transaction is recognized by its put of the fence key. Most ordinary
+ * writes do not put that key, so a steady writer does not keep a large import from finishing. */
+bool batch_plan_is_outdated(const struct change_set *c, const struct kv *kv, int64_t revision,
+                            struct arena *arena)
+{
+    const struct kv_version *fence = kv_get(kv, keys_prefix(KEYS_FENCE), 0);
+    struct kv_cursor cursor = { .revision = revision + 1 };
+    struct span scope = batch_scope_of_change_set(c, kv, arena);
+    struct kv_change put;
+    if (batch_find_overlapping(c, kv, revision, arena))
+        return true;
+    if (c->dry_run || !fence || fence->mod_revision <= revision)
+        return false;
+    if (cursor.revision <= kv_compact_revision(kv))
+        return true;
+    while (kv_history_key(kv, keys_prefix(KEYS_FENCE), &cursor, &put, 1))
+        if (revision_changes_prefixes(kv, put.now->mod_revision, c->n_scopes ? c->scopes : &scope,
+                                      c->n_scopes ? c->n_scopes : 1))
+            return true;
+    return false;
+}
+
 static struct span head_text(const struct batch *b, struct arena *arena)
 {
     struct buf text;

@@ -610,6 +610,14 @@ struct span batch_scope_of_change_set(const struct change_set *c, const struct k
  * ended after `revision`. Returns 0 if there is none, or if `c` is a dry run. */
 int64_t batch_find_overlapping(const struct change_set *c, const struct kv *kv, int64_t revision,
                                struct arena *arena);
+/* True if another import, rollback or undo may have written some of the same keys as `c` after
+ * `revision`, or is writing them now. Always false for a dry run. */
+bool batch_plan_is_outdated(const struct change_set *c, const struct kv *kv, int64_t revision,
+                            struct arena *arena);
+/* Makes the transaction fail if "confman/fence" is put before it is applied (see fence.c). */
+void fence_add_compare(const struct kv *kv, struct kv_txn *txn, struct arena *arena);
+/* Appends a put of "confman/fence" to the transaction. */
+void fence_add_put(struct kv_txn *txn, struct arena *arena);
 /* Returns the number of changes still to be written. */
 int64_t batch_changes_remaining(const struct kv *kv, int64_t id, struct arena *arena);
 struct span batch_state_name(enum batch_state state);

@@ -10,7 +10,11 @@
  * conflict with each other.
  *
  * While a guard has "refuse_raw", raw writes follow the same rules. They carry the compares and the
- * put in a struct request_fence. */
+ * put in a struct request_fence.
+ *
+ * Imports, rollbacks and undos also compare and put the key, even without guards or schemas: a
+ * small one in its only transaction, and a batch in the transaction that starts it. So none of them
+ * commits unless its member has seen all earlier ones (batch_plan_is_outdated). */
 #include "base/check.h"
 #include "core/config/impact.h"
 #include "core/flagset/flagset.h"
@@ -74,26 +78,43 @@ static size_t compare_reads(const struct impact *m, struct kv_compare *out, size
     return n;
 }
 
+static struct kv_compare fence_unchanged(const struct kv *kv)
+{
+    const struct kv_version *fence = kv_get(kv, keys_prefix(KEYS_FENCE), 0);
+    return key_unchanged(keys_prefix(KEYS_FENCE), fence ? fence->mod_revision : 0);
+}
+
+void fence_add_compare(const struct kv *kv, struct kv_txn *txn, struct arena *arena)
+{
+    struct kv_compare *all = ARENA_ARRAY(arena, struct kv_compare, txn->n_compares + 1);
+    if (txn->n_compares)
+        memcpy(all, txn->compares, txn->n_compares * sizeof(*all));
+    all[txn->n_compares++] = fence_unchanged(kv);
+    txn->compares = all;
+}
+
+void fence_add_put(struct kv_txn *txn, struct arena *arena)
+{
+    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, txn->n_success + 1);
+    memcpy(ops, txn->success, txn->n_success * sizeof(*ops));
+    ops[txn->n_success++] =
+        (struct kv_op){ .type = KV_OP_PUT, .put = { .key = keys_prefix(KEYS_FENCE) } };
+    txn->success = ops;
+}
+
 static size_t add_compares(const struct impact *m, struct kv_compare *out, size_t room,
                            struct arena *arena)
 {
-    struct span key = keys_prefix(KEYS_FENCE);
-    const struct kv_version *fence = kv_get(m->kv, key, 0);
     CHECK(room >= FENCE_COMPARES_MIN && m->seen);
-    out[0] = key_unchanged(key, fence ? fence->mod_revision : 0);
+    out[0] = fence_unchanged(m->kv);
     return m->structural ? 1 + compare_reads(m, out + 1, room - 1, arena) : 1;
 }
 
 size_t impact_build_txn_compares(const struct impact *m, struct kv_txn *txn, struct kv_compare *out,
                                  size_t capacity, struct arena *arena)
 {
-    if (m->structural) {
-        struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, txn->n_success + 1);
-        memcpy(ops, txn->success, txn->n_success * sizeof(*ops));
-        ops[txn->n_success++] =
-            (struct kv_op){ .type = KV_OP_PUT, .put = { .key = keys_prefix(KEYS_FENCE) } };
-        txn->success = ops;
-    }
+    if (m->structural)
+        fence_add_put(txn, arena);
     return add_compares(m, out, capacity, arena);
 }
 

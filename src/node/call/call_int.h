@@ -216,6 +216,11 @@ void call_filter_list_by_permission(struct call *call, const struct request *r, 
 
 /* ---- pipeline.c ---- */
 
+/* Retries a write whose compare failed. By now this member has applied the conflicting write, so
+ * the retry is planned from newer state. The first retry usually succeeds, so it runs at once.
+ * Later ones wait in a retry queue. */
+void call_retry(struct call_request *request);
+
 /* Waits for a read index at the given consistency and then calls `resume`. For calls that do not
  * use a struct call_request. */
 void call_await_read_index(struct call *call, enum call_consistency consistency,

@@ -1,6 +1,7 @@
 /* Validates REST writes before they are proposed, and retries a write if the rules that it was
  * validated against changed before it was applied. */
 #include "base/check.h"
+#include "base/hash.h"
 #include "core/config/prerequisites.h"
 #include "core/region/era.h"
 #include "node/call/admit.h"
@@ -149,7 +150,9 @@ bool call_begin_retry(struct call *call, unsigned attempts)
 
 struct fenced_write {
     struct request request;
-    unsigned attempts;
+    /* Created at the first conflict, so that the write can wait in the pipeline's retry queue. It
+     * is on the call's work stack until the write has a result. */
+    struct call_request *retry;
 };
 
 /* Copies the write into the call, because the message that it points into does not last. */
@@ -167,19 +170,49 @@ static enum err keep_for_retry(struct call *call, const struct request *r)
     return e;
 }
 
+static void run_raw_retry(struct call_request *request)
+{
+    struct call *call = request->call;
+    call->conflicts = (uint8_t)request->conflicts;
+    request->stage = CALL_COMMITTING;
+    call_propose(call, &call->fenced->request);
+    if (call->ended) /* The write was refused, so let the pipeline remove it from the queue. */
+        request->stage = CALL_RUNNING;
+}
+
 bool call_retry_raw_write(struct call *call, const struct reply *reply)
 {
-    if (!call->fenced || reply->err != ERR_PRECONDITION)
+    static const struct call_ops ops = { .run = run_raw_retry };
+    struct fenced_write *w = call->fenced;
+    if (!w)
         return false;
+    if (reply->err != ERR_PRECONDITION) {
+        if (w->retry)
+            call_detach_request(w->retry);
+        w->retry = NULL;
+        return false;
+    }
     call->node->metrics.checks_again++;
     call->audited = false;
-    size_t bytes = (size_t)request_cost(&call->fenced->request);
-    unsigned attempts = ++call->fenced->attempts;
-    if (call_begin_retry(call, attempts) &&
-        (attempts < CALL_ATTEMPTS_MIN || attempts * bytes <= CALL_RETRY_BYTES_MAX))
-        call_propose(call, &call->fenced->request);
+    if (!w->retry) {
+        /* The write keeps the author that it was first proposed with. */
+        w->retry = ARENA_NEW(&call->arena, struct call_request);
+        *w->retry = (struct call_request){ .ops = &ops,
+                                           .consistency = CALL_LOCAL,
+                                           .credential_optional = true,
+                                           .unmetered = true,
+                                           .conflicts = 1,
+                                           .queue = hash_bytes(keys_prefix(KEYS_FENCE), 0) };
+        call_submit(call, w->retry);
+        return true;
+    }
+    size_t attempts = (size_t)w->retry->conflicts + 1;
+    w->retry->stage = CALL_RUNNING;
+    if (attempts < CALL_ATTEMPTS_MIN ||
+        attempts * (size_t)request_cost(&w->request) <= CALL_RETRY_BYTES_MAX)
+        call_retry(w->retry);
     else
-        call_end(call, ERR_TOO_MANY_REQUESTS);
+        call_refuse(w->retry, ERR_TOO_MANY_REQUESTS);
     return true;
 }
 

@@ -311,6 +311,14 @@ static bool is_planned(const struct call *call, const struct request *r)
     return keys && (r->fence || call->work->ops == &busy_ops || (call->rest && !r->plain));
 }
 
+static enum err send_proposal(struct call *call, const struct request *r, bool planned)
+{
+    uint8_t conflicts = call->conflicts;
+    call->conflicts = 0;
+    return planned ? replica_propose_planned(call->node, r, &call->waiter, conflicts)
+                   : replica_propose(call->node, r, &call->waiter, 0);
+}
+
 /* Proposes a write. Also returns ERR_OK if the call was forwarded to another region or has already
  * been refused for the storage quota. */
 static enum err propose(struct call *call, const struct request *r)
@@ -341,12 +349,7 @@ static enum err propose(struct call *call, const struct request *r)
         fenced.fence = fence;
         r = &fenced;
     }
-    if (call_lacks_leader(call))
-        return ERR_NO_LEADER;
-    uint8_t conflicts = call->conflicts;
-    call->conflicts = 0;
-    return is_planned(call, r) ? replica_propose_planned(n, r, &call->waiter, conflicts)
-                               : replica_propose(n, r, &call->waiter, 0);
+    return call_lacks_leader(call) ? ERR_NO_LEADER : send_proposal(call, r, is_planned(call, r));
 }
 
 void call_propose(struct call *call, const struct request *r)
@@ -417,13 +420,10 @@ enum err call_commit_pipelined_txn(struct call_request *request, const struct kv
         return ERR_NOSPACE;
     }
     e = replica_dry_run(call->node, &r);
-    return e == ERR_OK ? replica_propose(call->node, &r, &call->waiter, 0) : e;
+    return e == ERR_OK ? send_proposal(call, &r, call->conflicts > 0) : e;
 }
 
-/* Retries a write whose compare failed. By now this member has applied the conflicting write, so
- * the retry is planned from newer state. The first retry usually succeeds, so it runs at once.
- * Later ones wait in a retry queue. */
-static void retry(struct call_request *request)
+void call_retry(struct call_request *request)
 {
     if (!call_begin_retry(request->call, ++request->conflicts)) {
         call_refuse(request, ERR_TOO_MANY_REQUESTS);
@@ -449,7 +449,7 @@ static void on_reply(struct call *call, const struct reply *reply)
     } else if (reply->type == REQUEST_TXN && !reply->txn.succeeded &&
                (!request->ops->is_conflict || request->ops->is_conflict(request, reply))) {
         call->audited = false;
-        retry(request);
+        call_retry(request);
     } else {
         call->audited = false;
         leave_retry_queue(request);

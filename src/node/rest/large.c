@@ -5,9 +5,10 @@
  * stored as a batch, which the leader applies (node/config/batches.c), and the response is sent
  * when it has finished. A client that does not want to wait polls the batch instead.
  *
- * The planned changes become outdated if another batch writes the same keys first. A request
- * therefore waits for such batches to finish, and plans again if another one starts before its
- * own. */
+ * The planned changes become outdated if another import or rollback writes the same keys first. A
+ * request therefore waits for overlapping batches to finish, and plans again if another request
+ * gets ahead of it. The last check for that is made just before the write is proposed. A compare of
+ * the fence key (core/config/fence.c) covers the time until the write is applied. */
 #include <stddef.h>
 #include <stdio.h>
 #include "base/check.h"
@@ -24,6 +25,7 @@ enum {
     STEP_KEYS = 20, /* keys processed between two clock checks */
     STORES_MAX = 4, /* transactions in flight while storing a batch */
     MESSAGE_MAX = 600,
+    REPLANS_MAX = 100, /* A request is refused when this many of its plans have become outdated. */
 };
 
 enum phase { PARSING, QUEUED, GATHERING, ARRANGING, VALIDATING, STORING, DISCARDING, WAITING };
@@ -38,7 +40,7 @@ struct large {
     /* The user who sent the request; may be empty. Each user may use only a share of LARGE_MAX. */
     struct span user;
     struct buf file;
-    struct import import; /* the request's import, before the worker thread parses the file */
+    struct large_plan *plan; /* in the call's arena */
     enum phase phase;
     bool busy, gone;
     struct batch_planner *gather;
@@ -47,12 +49,12 @@ struct large {
     const char *detail;
     int64_t awaited;          /* ID of the batch that a QUEUED request waits for */
     int64_t progress_ms;      /* when a QUEUED request last saw a batch make progress */
-    int64_t planned_revision; /* the store's revision when planning began */
     struct batch batch;
     int64_t revision; /* Revision of the batch's header record; 0 until it is written. */
     int64_t steps;    /* batch steps stored or in flight */
     size_t at;        /* number of changes stored or in flight */
     int stores;       /* proposals in flight */
+    uint8_t lost_starts; /* how often the write that starts the batch has failed its compares */
     bool told;        /* True once the write that starts the batch has been proposed. */
 };
 
@@ -145,39 +147,65 @@ static bool finish_job(struct large *x)
     return false;
 }
 
-static int64_t find_overlapping_batch(const struct large *x)
+/* Advances plan->revision if the plan is still valid, so that the next check reads less history. */
+static bool is_outdated(struct call *call, struct large_plan *plan)
 {
-    return batch_find_overlapping(x->call->rest->change, x->node->machine.kv, x->planned_revision,
-                                  &x->node->turn);
+    struct node *n = call->node;
+    if (batch_plan_is_outdated(call->rest->change, n->machine.kv, plan->revision, &n->turn)) {
+        plan->outdated++;
+        return true;
+    }
+    plan->revision = kv_revision(n->machine.kv);
+    return false;
 }
 
-/* Frees x, and runs the request again. */
-static void rerun_request(struct large *x)
+/* Frees x, and returns the request that it worked for. */
+static struct call_request *detach(struct large *x)
 {
     struct call *call = x->call;
     call_pop_work_item(call, &x->work);
     close_large(x);
-    call_resume((struct call_request *)call->work);
+    return (struct call_request *)call->work;
 }
 
-/* Frees x, and plans the request again after another batch. A small file is first planned in one
- * step, because only that plan notices keys that other requests create before the commit. */
+/* Discards the plan, and runs the request again. A small file is first planned in one step. */
+static void replan(struct call_request *request)
+{
+    const struct large_plan *plan = transaction_large_plan(request);
+    struct change_set *c = request->call->rest->change;
+    *c = plan->set;
+    if (c->import) {
+        *c->import = plan->import;
+        c->large = !plan->import.document;
+    }
+    if (plan->outdated < REPLANS_MAX)
+        call_resume(request);
+    else
+        call_refuse_http(request->call, ERR_TOO_MANY_REQUESTS,
+                         "nothing was written, because other imports or rollbacks kept changing "
+                         "the same prefix: try again later");
+}
+
+bool batch_replan_if_outdated(struct call_request *request)
+{
+    if (!is_outdated(request->call, transaction_large_plan(request)))
+        return false;
+    replan(request);
+    return true;
+}
+
+/* Frees x, and plans the request again. */
 static void start_over(struct large *x)
 {
-    struct change_set *c = x->call->rest->change;
-    c->n = c->cap = 0; /* The items may be in the arena of x. */
-    if (c->import) {
-        *c->import = x->import;
-        c->large = !x->import.document;
-    }
-    rerun_request(x);
+    replan(detach(x));
 }
 
 /* Returns true if the request must wait for a running batch. */
 static bool queue_behind_batch(struct large *x)
 {
-    x->planned_revision = kv_revision(x->node->machine.kv);
-    x->awaited = find_overlapping_batch(x);
+    const struct kv *kv = x->node->machine.kv;
+    x->plan->revision = kv_revision(kv);
+    x->awaited = batch_find_overlapping(x->call->rest->change, kv, INT64_MAX, &x->node->turn);
     if (!x->awaited)
         return false;
     x->phase = QUEUED;
@@ -241,7 +269,7 @@ static void write_as_one_txn(struct large *x)
     c->given = given;
     c->plan = plan_from_gathered;
     c->gathers = c->large = false;
-    rerun_request(x);
+    call_resume(detach(x));
 }
 
 static void arrange_done(struct job *job)
@@ -249,7 +277,7 @@ static void arrange_done(struct job *job)
     struct large *x = (struct large *)((char *)job - offsetof(struct large, job));
     if (!finish_job(x))
         return;
-    if (find_overlapping_batch(x))
+    if (is_outdated(x->call, x->plan))
         start_over(x);
     else if (!change_set_exceeds_one_txn(x->call->rest->change))
         write_as_one_txn(x);
@@ -323,7 +351,7 @@ static void validate_some(struct large *x)
         refuse(x, e, NULL);
     } else if (!more && c->dry_run) {
         respond_with_outcome(x, &(struct change_outcome){ .kind = OUTCOME_PLANNED });
-    } else if (!more && find_overlapping_batch(x)) {
+    } else if (!more && is_outdated(x->call, x->plan)) {
         start_over(x);
     } else if (!more && !exceeds_rate(x) && !deletes_too_much(x)) {
         begin_store(x);
@@ -391,7 +419,7 @@ static bool store(struct large *x)
         refuse(x, ERR_CONFLICT, NULL);
         return false;
     }
-    if (find_overlapping_batch(x)) {
+    if (is_outdated(x->call, x->plan)) {
         x->phase = DISCARDING;
         batch_build_delete_txn(&now, &n->turn, &txn);
         return propose(x, &txn);
@@ -400,6 +428,11 @@ static bool store(struct large *x)
     x->batch.state = BATCH_RUNNING;
     x->batch.head = now.head;
     batch_build_txn_to_start(&x->batch, n->machine.kv, &n->turn, &txn);
+    if (n->machine.level >= MACHINE_LEVEL_GUARDS) {
+        fence_add_compare(n->machine.kv, &txn, &n->turn);
+        fence_add_put(&txn, &n->turn);
+    }
+    x->call->conflicts = x->lost_starts;
     return propose(x, &txn);
 }
 
@@ -428,7 +461,11 @@ static void on_replied(struct call *call, const struct reply *reply)
         ((struct call_request *)x->work.below)->conflicts++; /* Rate limits count it only once. */
         start_over(x);
     } else if (!reply->txn.succeeded && x->told) {
-        x->told = false; /* Another batch has changed its state, so `store` must check again. */
+        /* Another import or batch came first, so check the plan again. Do it at once, because this
+         * member may have a write turn now (node/replica/write_turn.h). */
+        x->told = false;
+        x->lost_starts += x->lost_starts < UINT8_MAX;
+        (void)store(x);
     } else if (!reply->txn.succeeded && !x->revision) {
         /* Another batch was created with the same ID, so start over with a new one. */
         begin_store(x);
@@ -551,13 +588,15 @@ void batch_handle_large_change_set(struct call *call)
     alloc_heap(&x->heap);
     arena_open(&x->arena, &x->heap);
     x->user = arena_copy(&x->arena, user);
+    c->n = c->cap = c->n_faults = c->n_guards = 0;
+    x->plan = transaction_large_plan((struct call_request *)call->work);
+    x->plan->set = *c;
     if (c->import)
-        x->import = *c->import;
+        x->plan->import = *c->import;
     buf_open(&x->file, &n->alloc);
     VEC_PUSH(&n->state.larges->items, &n->alloc, x);
     call_push_work_item(call, &x->work, &large_work);
     n->metrics.larges++;
-    c->n = c->cap = c->n_faults = c->n_guards = 0;
     node_request_loop_iteration(n);
     if (queue_behind_batch(x))
         return;

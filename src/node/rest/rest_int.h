@@ -17,6 +17,20 @@ bool accounts_on_reply(struct call *call, const struct reply *reply);
 /* Applies the per-prefix rate limits to the planned changes of a batch, as one request. */
 enum err transaction_rate_limit_batch(struct call_request *request) MUST_CHECK;
 
+/* What large.c remembers about an import, rollback or undo between attempts to plan it. */
+struct large_plan {
+    /* The request before it was planned in steps. Planning overwrites the originals. */
+    struct change_set set;
+    struct import import;
+    int64_t revision;  /* The plan is known to be valid up to this revision. */
+    unsigned outdated; /* how many plans other requests have made outdated */
+};
+/* Returns the request's struct large_plan, which is allocated on first use. */
+struct large_plan *transaction_large_plan(struct call_request *request);
+/* If the request was planned in steps and that plan is outdated, plans it again or refuses it, and
+ * returns true. */
+bool batch_replan_if_outdated(struct call_request *request);
+
 enum { LARGE_LISTED_MAX = 1000 /* changes listed in one response */ };
 /* Takes over a call whose changes may not fit in one transaction. */
 void batch_handle_large_change_set(struct call *call);

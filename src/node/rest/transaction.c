@@ -6,7 +6,16 @@
 struct transaction {
     struct call_request request;
     struct request read; /* The initial read, whose rate limits have been applied. */
+    struct large_plan *large; /* NULL unless large.c has handled the request */
 };
+
+struct large_plan *transaction_large_plan(struct call_request *request)
+{
+    struct transaction *t = request->context;
+    if (!t->large)
+        t->large = ARENA_NEW(&request->call->arena, struct large_plan);
+    return t->large;
+}
 
 static enum err authorize_write(struct call_request *request, struct request *r)
 {
@@ -34,6 +43,23 @@ enum err transaction_rate_limit_batch(struct call_request *request)
     return call_rate_limit_keys(request->call, &t->read, keys, c->n);
 }
 
+/* Validates and proposes the planned transaction. An import, rollback or undo also compares and
+ * puts the fence key, which orders it among the others (core/config/fence.c). */
+static void validate_and_commit(struct call_request *request)
+{
+    struct call *call = request->call;
+    struct request *r = &call->rest->request;
+    const struct change_set *c = call->rest->change;
+    bool fenced = (c->gathers || c->given) && call->node->machine.level >= MACHINE_LEVEL_GUARDS;
+    if (fenced)
+        fence_add_compare(call->node->machine.kv, &r->txn, &call->arena);
+    if (!call_validate_write(call))
+        return;
+    if (fenced && !machine_puts_fence(r))
+        fence_add_put(&r->txn, &call->arena);
+    call_commit(request, r);
+}
+
 static void plan(struct call_request *request)
 {
     struct call *call = request->call;
@@ -42,6 +68,8 @@ static void plan(struct call_request *request)
     struct http_answer a;
     bool writes = false;
     n->metrics.changes_repeated += request->conflicts > 0;
+    if (rest->change->given && batch_replan_if_outdated(request))
+        return;
     if (rest->change->services)
         n->subsystems.hooks->plan_service_changes(call);
     /* An import or rollback of any size waits in large.c for a batch that writes the same keys. */
@@ -62,8 +90,7 @@ static void plan(struct call_request *request)
     enum err e = authorize_write(request, &r);
     if (e == ERR_OK) {
         rest->request = r;
-        if (call_validate_write(call))
-            call_commit(request, &rest->request);
+        validate_and_commit(request);
         return;
     }
     /* For a dry run as a draft, call_validate_write requires the permission to propose instead. */
