@@ -464,7 +464,8 @@ static void on_replied(struct call *call, const struct reply *reply)
         /* Another import or batch came first, so check the plan again. Do it at once, because this
          * member may have a write turn now (node/replica/write_turn.h). */
         x->told = false;
-        x->lost_starts += x->lost_starts < UINT8_MAX;
+        if (x->lost_starts < UINT8_MAX)
+            x->lost_starts++;
         (void)store(x);
     } else if (!reply->txn.succeeded && !x->revision) {
         /* Another batch was created with the same ID, so start over with a new one. */
