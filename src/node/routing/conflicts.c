@@ -127,6 +127,8 @@ static void write_summary(struct call *call, struct jsonw *w, struct span key, s
         jsonw_put_text(w, "summary", SPAN("an encrypted transit key"));
         return;
     }
+    if (keyring_is_transit_archive_entry(key))
+        jsonw_put_text(w, "summary", SPAN("archived versions of an encrypted transit key"));
     if (span_is(key, SECRET_SEAL))
         jsonw_put_text(w, "summary", SPAN("the encrypted root keys"));
     if (span_equal(key, keys_prefix(KEYS_CLUSTER_CA)))
@@ -489,8 +491,8 @@ static struct span value_to_restore(const struct machine *m, const struct confli
 static void write_loser(struct call *call, const struct region_conflict *c)
 {
     const struct kv *kv = call->node->machine.kv;
-    struct span value =
-        value_to_restore(&call->node->machine, call->regional->restoring, &call->arena);
+    struct span value = conflict_keep_versions_available(
+        call, c, value_to_restore(&call->node->machine, call->regional->restoring, &call->arena));
     struct txn *t = ARENA_NEW(&call->arena, struct txn);
     t->arena = &call->arena;
     txn_require_unchanged(t, kv, c->key);
@@ -541,17 +543,18 @@ static bool has_encryption_keys(struct routing_call_state *x)
 {
     struct node *n = x->call->node;
     const struct region_conflict *c = &x->restoring->of;
-    bool is_ca = span_equal(c->key, keys_prefix(KEYS_MESH_ROOT));
+    struct span key = conflict_ring_key(c, &n->turn);
+    bool is_ca = span_equal(key, keys_prefix(KEYS_MESH_ROOT));
     if (c->lost.deleted ||
-        !(is_ca || store_key_holds_keyring(c->key) || span_starts(c->key, SPAN(SECRET_ROOT)) ||
-          span_starts(c->key, SPAN(SECRET_TRANSIT))))
+        !(is_ca || store_key_holds_keyring(key) || span_starts(key, SPAN(SECRET_ROOT)) ||
+          span_starts(key, SPAN(SECRET_TRANSIT))))
         return true;
     if (!cluster_can_serve_reads(n) ||
         (regions_current_table(n->machine.regions) &&
          kv_count(n->machine.kv, SPAN(KEYRING_NEW), keys_prefix_end(KEYS_KEYRING_NEW))))
         return false;
     struct span value = value_to_restore(&n->machine, x->restoring, &n->turn);
-    return is_ca ? mesh_can_decrypt_ca(n, value) : secrets_can_decrypt_record(n, c->key, value);
+    return is_ca ? mesh_can_decrypt_ca(n, value) : secrets_can_decrypt_record(n, key, value);
 }
 
 static void restore(struct call *call, const struct region_conflict *c);

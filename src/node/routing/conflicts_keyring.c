@@ -4,6 +4,14 @@
 #include "core/secret/keyring.h"
 #include "core/txn/txn.h"
 #include "node/routing/routing_int.h"
+#include "node/secrets/secrets.h"
+
+struct span conflict_ring_key(const struct region_conflict *c, struct arena *arena)
+{
+    return keyring_is_transit_archive_entry(c->key)
+               ? keyring_transit_key_of_archive_entry(c->key, arena)
+               : c->key;
+}
 
 static bool is_of_revoked_key(const struct region_conflict *c)
 {
@@ -52,12 +60,29 @@ bool conflict_key_is_keyring(struct call *call, const struct region_conflict *c)
            !(is_of_revoked_key(c) || was_trimmed(call, c, kv_value(now)));
 }
 
-/* Removes the markers that list a transit key's deleted versions, because they would hide the
- * archived copies of versions that are being restored. */
-static void remove_deletion_markers(struct call *call, struct span ring_key, struct txn *t)
+struct span conflict_keep_versions_available(struct call *call, const struct region_conflict *c,
+                                             struct span value)
 {
-    struct span from = keyring_archive_key_prefix(KEYRING_DELETED, ring_key, &call->arena);
-    txn_delete(t, from, kv_prefix_end(from, &call->arena));
+    const struct kv_version *stored = kv_get(call->node->machine.kv, c->key, 0);
+    struct secret_keys restored, now;
+    char why[JSONR_WHY_MAX];
+    json_t *settings;
+    struct buf b;
+    if (!stored || !keyring_is_transit_key(c->key) ||
+        secret_keys_read(value, &call->arena, &restored) != ERR_OK ||
+        secret_keys_read(kv_value(stored), &call->arena, &now) != ERR_OK ||
+        now.items[0].number >= min_available_version(&restored) ||
+        jsonr_read(restored.settings, &settings, why) != ERR_OK)
+        return value;
+    json_object_set_new(settings, "min_available_version",
+                        json_integer(min_available_version(&now)));
+    buf_open(&b, call->arena.alloc);
+    jsonr_write(settings, &b);
+    json_decref(settings);
+    restored.settings = arena_take(&call->arena, &b);
+    buf_open(&b, call->arena.alloc);
+    secret_keys_write(&restored, &b);
+    return arena_take(&call->arena, &b);
 }
 
 void conflict_archive_replaced_keyring(struct call *call, const struct region_conflict *c,
@@ -72,21 +97,24 @@ void conflict_archive_replaced_keyring(struct call *call, const struct region_co
     if (keep.name.len)
         t->ops[t->n_ops++] =
             (struct kv_op){ .type = KV_OP_PUT, .put = { .key = keep.name, .value = keep.value } };
-    if (keep.name.len || (!c->lost.deleted && is_of_revoked_key(c)))
-        remove_deletion_markers(call, c->key, t);
-    else if (!c->lost.deleted && keyring_is_transit_archive_entry(c->key))
-        remove_deletion_markers(call, keyring_transit_key_of_archive_entry(c->key, &call->arena),
-                                t);
+    struct span ring_key = conflict_ring_key(c, &call->arena);
+    if (!c->lost.deleted && keyring_is_transit_key(ring_key))
+        key_archive_undo_deletion(call->node, t, ring_key, c->value);
 }
 
 bool conflict_can_merge_keyring(struct call *call, const struct region_conflict *c)
 {
     if (loss_of(call, c).only_keys)
         return true;
-    call_refuse_http(call, ERR_PRECONDITION,
-                     "restoring this write would replace encryption keys that are in use: repeat "
-                     "the change of the seal, mount or transit key if you want it, and discard the "
-                     "conflict, which keeps its keys");
+    call_refuse_http(
+        call, ERR_PRECONDITION,
+        keyring_is_transit_archive_entry(c->key)
+            ? "restoring this deletion would destroy archived versions of a transit "
+              "key, which data may still need: discard the conflict, and delete the "
+              "key with Vault's API if you want them destroyed"
+            : "restoring this write would replace encryption keys that are in use: repeat "
+              "the change of the seal, mount or transit key if you want it, and discard the "
+              "conflict, which keeps its keys");
     return false;
 }
 

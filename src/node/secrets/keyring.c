@@ -1,13 +1,17 @@
 /* Reads and writes the key archive: permanent copies of encryption keys, kept so that no key is
  * lost in a conflict between regions (core/secret/keyring.h). */
 #include <inttypes.h>
+#include <stdlib.h>
 #include "base/siphash.h"
 #include "core/keys/keys.h"
 #include "core/region/era.h"
 #include "core/region/table.h"
 #include "node/secrets/secret_int.h"
+#include "wire/json/json.h"
 
 enum { PUBLISH_MS = 100, PUBLISH_MAX = 8 };
+/* Leaves room for the restored value. A key has one marker for each home region that deleted it. */
+enum { UNDO_OPS_MAX = TXN_MAX - 1 };
 
 bool secrets_cluster_is_federated(const struct node *n)
 {
@@ -46,13 +50,65 @@ static struct kv_range_result entries_below(struct node *n, struct span prefix, 
 
 /* ---- reading ---- */
 
-static bool was_deleted(const struct kv_range_result *deletions, const struct secret_key *k)
+uint64_t key_archive_transit_key_id(const struct secret_keys *key)
 {
-    uint64_t wanted = deletions->n ? keyring_key_fingerprint(k) : 0, fingerprint;
-    for (size_t i = 0; i < deletions->n; i++)
-        for (struct span rest = kv_value(deletions->items[i]); span_u64(&rest, &fingerprint);)
-            if (fingerprint == wanted)
-                return true;
+    char why[JSONR_WHY_MAX];
+    json_t *settings;
+    uint64_t id = keyring_key_fingerprint(key->items);
+    if (!key->settings.len || jsonr_read(key->settings, &settings, why) != ERR_OK)
+        return id;
+    const char *saved = jsonr_get_string(settings, KEY_ARCHIVE_ID_SETTING);
+    if (saved[0])
+        id = strtoull(saved, NULL, 16);
+    json_decref(settings);
+    return id;
+}
+
+static bool marker_lists(const struct kv_version *marker, uint64_t wanted)
+{
+    uint64_t fingerprint;
+    for (struct span rest = kv_value(marker); span_u64(&rest, &fingerprint);)
+        if (fingerprint == wanted)
+            return true;
+    return false;
+}
+
+/* True if `marker` records the deletion of `key`, and not that of another key with its name. */
+static bool marker_is_of(const struct kv_version *marker, const struct secret_keys *key)
+{
+    for (size_t i = 0; i < key->n; i++)
+        if (marker_lists(marker, keyring_key_fingerprint(&key->items[i])))
+            return true;
+    return key->n && marker_lists(marker, key_archive_transit_key_id(key));
+}
+
+static struct kv_range_result deletion_markers(struct node *n, struct span ring_key)
+{
+    return entries_below(n, keyring_archive_key_prefix(KEYRING_DELETED, ring_key, &n->turn), 0);
+}
+
+/* Returns the deletion markers of a key name, except those of the key that now has the name. That
+ * key has been restored. Its marker can arrive afterwards, from a region that was expelled. */
+static struct kv_range_result markers_in_force(struct node *n, struct span ring_key)
+{
+    struct kv_range_result markers = deletion_markers(n, ring_key);
+    struct secret_keys current;
+    size_t left = 0;
+    if (!markers.n || seal_read_ring(n, ring_key, &current) != ERR_OK)
+        return markers;
+    for (size_t i = 0; i < markers.n; i++)
+        if (!marker_is_of(markers.items[i], &current))
+            markers.items[left++] = markers.items[i];
+    markers.n = left;
+    return markers;
+}
+
+static bool was_deleted(const struct kv_range_result *markers, const struct secret_key *k)
+{
+    uint64_t fingerprint = markers->n ? keyring_key_fingerprint(k) : 0;
+    for (size_t i = 0; i < markers->n; i++)
+        if (marker_lists(markers->items[i], fingerprint))
+            return true;
     return false;
 }
 
@@ -60,8 +116,7 @@ static bool was_deleted(const struct kv_range_result *deletions, const struct se
  * They can be there if another region's archived copy arrived after the key was deleted. */
 static void drop_deleted(struct node *n, struct span at, struct archived_keyrings *kept)
 {
-    struct kv_range_result deletions =
-        entries_below(n, keyring_archive_key_prefix(KEYRING_DELETED, at, &n->turn), 0);
+    struct kv_range_result deletions = markers_in_force(n, at);
     size_t rings = 0;
     for (size_t i = 0; i < kept->n; i++) {
         struct secret_keys ring = kept->items[i];
@@ -306,12 +361,29 @@ void key_archive_record_deletion(struct node *n, struct txn *t, struct span ring
         for (size_t k = 0; k < keys->n; k++)
             buf_u64(&b, keyring_key_fingerprint(&keys->items[k]));
     }
+    if (key_archive_transit_key_id(&ring) != keyring_key_fingerprint(ring.items))
+        buf_u64(&b, key_archive_transit_key_id(&ring));
     uint64_t hash = siphash((struct siphash_key){ 0, 0 }, buf_all(&b), SPAN_NONE);
     struct span id = arena_format_span(t->arena, "%016" PRIx64, hash);
     txn_put(
         t,
         ARENA_JOIN(t->arena, keyring_archive_key_prefix(KEYRING_DELETED, ring_key, t->arena), id),
         &b);
+}
+
+void key_archive_undo_deletion(struct node *n, struct txn *t, struct span ring_key,
+                               struct span restored)
+{
+    struct kv_range_result markers = deletion_markers(n, ring_key);
+    struct secret_keys key, current;
+    if (secret_keys_read(restored, &n->turn, &key) != ERR_OK)
+        return;
+    if (seal_read_ring(n, ring_key, &current) != ERR_OK)
+        current.n = 0;
+    /* A marker of the current key would come into force when the restored key replaces it. */
+    for (size_t i = 0; i < markers.n && t->n_ops < UNDO_OPS_MAX; i++)
+        if (marker_is_of(markers.items[i], &key) || marker_is_of(markers.items[i], &current))
+            txn_delete(t, arena_copy(t->arena, kv_key(markers.items[i])), SPAN_NONE);
 }
 
 /* Replicates to the other regions the encryption keys that the state machine has saved locally

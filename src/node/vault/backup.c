@@ -342,11 +342,13 @@ bool vault_on_key_restore(struct vault_work *w)
         return false;
     if (k.latest && !jsonr_get_bool(w->in, "force"))
         return VAULT_FAIL(w, 500, VAULT_ONE_ERROR("key \"%s\" already exists"), name);
+    struct secret_keys replaced = k.versions;
     if (!restore_settings(w, &k, policy) || !restore_versions(w, &k, policy, archive))
         return false;
     int64_t first = jsonr_get_integer(k.settings, "min_available_version");
     if (!k.versions.n || k.oldest > k.latest || k.oldest < first)
         return VAULT_BAD(w, "the backup has no usable version");
     restore_minimums(&k, json_object_get(policy, "confman_minimums"));
+    vault_key_keep_id(w, &k, &replaced);
     return vault_key_save(w, &k);
 }

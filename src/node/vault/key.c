@@ -246,6 +246,14 @@ bool vault_key_save(struct vault_work *w, struct vault_key *k)
            VAULT_BAD(w, "the versions of a key take at most 1 MiB: trim the oldest");
 }
 
+void vault_key_keep_id(struct vault_work *w, struct vault_key *k, const struct secret_keys *before)
+{
+    if (w->node->machine.regions && before->n)
+        vault_set_string(
+            k->settings, KEY_ARCHIVE_ID_SETTING,
+            VAULT_TEXT(w, "%016llx", (unsigned long long)key_archive_transit_key_id(before)));
+}
+
 /* ---- new versions ---- */
 
 static void generate_pair(void *arguments, struct buf *out)
@@ -567,6 +575,7 @@ bool vault_on_key_trim(struct vault_work *w)
                             "min_decryption_version and min_encryption_version");
     if (from > k.latest)
         return VAULT_BAD(w, VAULT_KEY_RETIRED);
+    vault_key_keep_id(w, &k, &k.versions);
     while (k.versions.items[0].number < from)
         k.versions.items++, k.versions.n--;
     vault_set_number(k.settings, "min_available_version", from);

@@ -71,6 +71,9 @@ const char *vault_key_encode_public(struct vault_work *w, const struct vault_key
 bool vault_key_add_version(struct vault_work *w, struct vault_key *k, int64_t version,
                            int64_t created_ms, const struct vault_key_material *m);
 bool vault_key_save(struct vault_work *w, struct vault_key *k);
+/* Call before saving `k` without the first of its former versions, `before`. Keeps the key's id
+ * (key_archive_transit_key_id) unchanged. */
+void vault_key_keep_id(struct vault_work *w, struct vault_key *k, const struct secret_keys *before);
 /* Validates the settings of a new key and assigns them to k. */
 bool vault_key_init_settings(struct vault_work *w, struct vault_key *k, json_t *settings);
 /* Generates the next version and saves the key. */
