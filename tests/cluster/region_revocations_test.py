@@ -1,10 +1,12 @@
 """What one of two homes takes away in Vault's API stays away, and no ciphertext is stranded."""
 import base64
+import contextlib
 import os
 import shutil
 
 import pytest
 
+from lib.etcd_api import pb
 from lib.region_secrets import TEXT, Readable, decrypts, encrypt, put, reads, transit, vault
 from lib.regions import PATIENCE, Federation, eventually, request
 
@@ -54,6 +56,14 @@ def retire_first_version(region, name):
     new = read(region, "transit/keys/" + name)["latest_version"]
     transit(region, "keys/%s/config" % name, min_decryption_version=new, min_encryption_version=new)
     return new
+
+
+def trim_all(region, mount):
+    """Replaces all versions of the key "k" with a new one."""
+    write(region, mount + "/keys/k/rotate")
+    new = read(region, mount + "/keys/k")["latest_version"]
+    write(region, mount + "/keys/k/config", min_decryption_version=new, min_encryption_version=new)
+    write(region, mount + "/keys/k/trim", min_available_version=new)
 
 
 class Revocations(Readable):
@@ -109,10 +119,7 @@ class Revocations(Readable):
             us.cli("region", "home", "confman/", "us", "--force")
             texts = self.write_at_both_homes()
             if expel:
-                us.cli("region", "remove", "eu", "--force")
-                self.all.proxy.tell("heal")
-                eventually(lambda: any(a["kind"] == "removed" for a in eu.get("regions")["alarms"]))
-                eu.cli("region", "rejoin")
+                self.expel(eu, us)
         for r in eu, us:
             self.assertEqual([capabilities(r, "ops", path) for path in "abc"],
                              [["read"], ["deny"], ["read"]])
@@ -180,10 +187,7 @@ class Revocations(Readable):
                 write(us if by_old_home else eu, path, "DELETE")
             self.assertEqual(readable(eu if by_old_home else us, texts), list(texts))
             if expel:
-                eu.cli("region", "remove", "us", "--force")
-                self.all.proxy.tell("heal")
-                eventually(lambda: any(a["kind"] == "removed" for a in us.get("regions")["alarms"]))
-                us.cli("region", "rejoin")
+                self.expel(us, eu)
         # A region that rejoins replicates its discarded deletion markers again.
         self.await_published_archive()
         write(eu, "sys/mounts/disabled", type="transit")
@@ -191,7 +195,11 @@ class Revocations(Readable):
             for c in eu.get("conflicts?region=*&prefix=" + prefix)["items"]:
                 restore = "region", "restore", c["id"], "--region", "*"
                 eu.cli(*restore, status=1)
-                eu.cli(*restore, "--force", status=int(c["lost"]["deleted"]))
+                output = eu.cli(*restore, "--force", status=int(c["deleted"]))
+                if c["deleted"]:
+                    self.assertIn("would destroy archived versions", output)
+                else:
+                    self.assertIn("encrypted transit key", c["summary"])
             if prefix == "confman/transit/" and not expel:
                 self.assertEqual(readable(eu, texts), [])
         for r in eu, us:
@@ -208,6 +216,117 @@ class Revocations(Readable):
 
     def test_archived_versions_that_an_expelled_home_used_can_be_restored(self):
         self.destroy_archived_versions(by_old_home=False, expel=True)
+
+    def expel(self, region, home):
+        home.cli("region", "remove", region.name, "--force")
+        self.rejoin(region)
+
+    def rejoin(self, region):
+        self.all.proxy.tell("heal")
+        eventually(lambda: any(a["kind"] == "removed" for a in region.get("regions")["alarms"]))
+        region.cli("region", "rejoin")
+
+    def restore_all(self, region, prefix):
+        """Restores the values in the region's conflicts, oldest first."""
+        found = [c for c in region.get("conflicts?prefix=" + prefix)["items"] if not c["deleted"]]
+        self.assertTrue(found)
+        for c in found:
+            region.cli("region", "restore", c["id"], "--force")
+        self.all.settle()
+
+    def delete_in_expelled_home(self, mounts, before=lambda mount: None):
+        """Leaves the archived versions of each key "k" stored, and hidden by a deletion marker."""
+        eu, us = self.eu, self.us
+        with self.all.without(us):
+            eu.cli("region", "home", "confman/", "eu", "--force")
+            for mount in mounts:
+                before(mount)
+                write(us, mount + "/keys/k", "DELETE")
+            self.expel(us, eu)
+        self.await_published_archive()
+
+    def test_a_restored_key_does_not_revive_another_key_of_its_name(self):
+        eu, us = self.eu, self.us
+        first = self.archive_a_version(["m"])
+        self.delete_in_expelled_home(["m"])
+        for r in eu, us:
+            for c in r.get("conflicts?prefix=confman/transit/")["items"]:
+                r.ask("DELETE", "conflicts/" + c["id"])
+        second = dict(m=write(eu, "m/encrypt/k", plaintext=TEXT).json["data"]["ciphertext"])
+        write(eu, "m/keys/k/config", deletion_allowed=True)
+        self.all.settle()
+        with self.all.without(eu):
+            us.cli("region", "home", "confman/", "us", "--force")
+            write(eu, "m/keys/k", "DELETE")
+            self.expel(eu, us)
+        self.await_published_archive()
+        self.restore_all(us, "confman/transit/")
+        for r in eu, us:
+            self.assertEqual((readable(r, first), readable(r, second)), ([], ["m"]))
+
+    def test_a_marker_that_arrives_after_the_restore_hides_nothing(self):
+        eu, us = self.eu, self.us
+        texts = self.archive_a_version(["m"])
+        self.delete_in_expelled_home(["m"])
+        prefix = b"confman/keyring/deleted/"
+        with contextlib.closing(eu.door.api()) as api:
+            [marker] = api.Range(pb.RangeRequest(key=prefix, range_end=prefix + b"\xff")).kvs
+            self.restore_all(eu, "confman/transit/")
+            api.Put(pb.PutRequest(key=marker.key, value=marker.value))
+        self.all.settle()
+        self.assertEqual([readable(r, texts) for r in (eu, us)], [["m"]] * 2)
+        write(eu, "m/keys/k", "DELETE")
+        write(eu, "m/keys/k")
+        self.assertEqual(readable(eu, texts), [])
+
+    def test_a_marker_names_a_key_that_has_lost_all_its_former_versions(self):
+        eu, us = self.eu, self.us
+        texts = self.archive_a_version(["trimmed", "replaced"])
+
+        def drop_versions(mount):
+            if mount == "trimmed":
+                return trim_all(us, mount)
+            write(us, mount + "/keys/other", exportable=True, allow_plaintext_backup=True)
+            write(us, mount + "/keys/other/config", deletion_allowed=True)
+            write(us, mount + "/restore/k", force=True, **read(us, mount + "/backup/other"))
+
+        self.delete_in_expelled_home(texts, drop_versions)
+        for mount in texts:
+            self.restore_all(eu, "confman/transit/~%s/k" % mount)
+            write(eu, mount + "/keys/k/config", min_decryption_version=1)
+        self.assertEqual(readable(eu, texts), list(texts))
+
+    def test_restoring_a_trimmed_key_keeps_the_versions_restored_before(self):
+        eu, us = self.eu, self.us
+        create_key(eu, "k")
+        text = encrypt(eu, "k")
+        self.all.settle()
+        with self.all.without(eu):
+            us.cli("region", "home", "confman/", "us", "--force")
+            trim_all(us, "transit")
+            write(us, "transit/keys/k", "DELETE")
+        self.restore_all(eu, "confman/transit/")
+        transit(us, "keys/k/config", min_decryption_version=1)
+        self.assertTrue(decrypts(us, *text))
+
+    def test_a_key_that_was_recreated_during_an_expulsion_leaves_a_conflict(self):
+        eu, us = self.eu, self.us
+        create_key(eu, "k")
+        self.all.settle()
+        with self.all.without(eu):
+            us.cli("region", "home", "confman/", "us", "--force")
+            us.cli("region", "remove", "eu", "--force")
+            write(us, "transit/keys/k", "DELETE")
+            create_key(us, "k")
+            texts = [encrypt(eu, "k")]
+            transit(eu, "keys/k/rotate")
+            texts.append(encrypt(eu, "k"))
+            self.rejoin(eu)
+        self.await_published_archive()
+        self.assertEqual([t for t in texts if decrypts(us, *t)], [])
+        texts.append(encrypt(us, "k"))
+        self.restore_key("k")
+        self.expect_readable((eu, us), [], texts)
 
     def test_a_recreated_user_loses_its_tokens_in_a_region_that_missed_the_deletion(self):
         eu, us = self.eu, self.us

@@ -32,7 +32,7 @@
  * guessing. The number is the version of the peer protocol that came with it: a release has one for
  * both. Only tests build others (make DEFINES=...). */
 #ifndef MACHINE_LEVEL
-#define MACHINE_LEVEL 24
+#define MACHINE_LEVEL 25
 #endif
 enum {
     MACHINE_LEVEL_FIRST = 3,       /* of a state that tells none: before there were levels */
@@ -95,6 +95,8 @@ enum {
     MACHINE_LEVEL_DENYLISTS = 22, /* see region_enable_durable_denylists */
     MACHINE_LEVEL_RESTORES = 23,  /* see region_enable_restore_rules */
     MACHINE_LEVEL_RESTAMPS = 24,  /* see region_enable_restamp_cancellation */
+    MACHINE_LEVEL_ARCHIVES = 24,  /* see region_enable_key_archive_conflicts */
+    MACHINE_LEVEL_REJOINS = 25,   /* see region_enable_rejoin_rules */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 

@@ -82,6 +82,8 @@ void machine_enable_replication_features(struct machine *m)
     region_enable_durable_denylists(m->region, m->level >= MACHINE_LEVEL_DENYLISTS);
     region_enable_restore_rules(m->region, m->level >= MACHINE_LEVEL_RESTORES);
     region_enable_restamp_cancellation(m->region, m->level >= MACHINE_LEVEL_RESTAMPS);
+    region_enable_key_archive_conflicts(m->region, m->level >= MACHINE_LEVEL_ARCHIVES);
+    region_enable_rejoin_rules(m->region, m->level >= MACHINE_LEVEL_REJOINS);
 }
 
 enum err shared_keys_validate_request(struct machine *m, struct request *r, enum err err,

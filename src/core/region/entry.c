@@ -145,7 +145,9 @@ int region_entry_compare(const struct region_state *s, const struct region_entry
 {
     const uint64_t x[] = { region_entry_home_generation(s, a), a->hlc, a->origin, a->number };
     const uint64_t y[] = { region_entry_home_generation(s, b), b->hlc, b->origin, b->number };
-    for (size_t i = 0; i < 4; i++)
+    /* Of two revocation markers, the later one wins. An expelled region replicates its markers
+     * again when it is no longer the home region, so their home generation is too low. */
+    for (size_t i = s->rejoin_rules && entry_is_marker(a) ? 1 : 0; i < 4; i++)
         if (x[i] != y[i])
             return x[i] < y[i] ? -1 : 1;
     return 0;
@@ -193,9 +195,19 @@ static void store_part(struct region_state *s, const struct region_entry *e)
     crdt_flush_pending_merge(s, crdt_key_from_part_name(e->key));
 }
 
+/* True if storing `e` would lose a discarded revocation marker that must be replicated again. The
+ * other regions have either no such marker, or an older one: a region that revokes the same grant
+ * twice writes the same marker key twice. */
+static bool would_lose_revocation(const struct region_state *s, const struct region_entry *e)
+{
+    if (!entry_is_marker(e) || !revocation_marker_will_be_resent(s, e->key))
+        return false;
+    return !e->there || (s->rejoin_rules && e->hlc < region_entry_find(s, REGION_KEY, e->key).hlc);
+}
+
 void region_entry_store(struct region_state *s, uint32_t group, const struct region_entry *e)
 {
-    if (!e->there && entry_is_marker(e) && revocation_marker_will_be_resent(s, e->key))
+    if (would_lose_revocation(s, e))
         return;
     if (e->space == REGION_KEY)
         store_key(s, group, e);

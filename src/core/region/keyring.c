@@ -15,6 +15,33 @@ static void keep(struct region_state *s, struct keyring_entry e, const struct re
     CHECK(err == ERR_OK);
 }
 
+struct marker_search {
+    struct span prefix;
+    struct secret_keys keys;
+    bool found;
+};
+
+static bool visit_marker(void *context, struct span key, const struct kv_version *v)
+{
+    struct marker_search *x = context;
+    if (!span_starts(key, x->prefix))
+        return false;
+    x->found = v && keyring_marker_lists_any(kv_value(v), &x->keys);
+    return !x->found;
+}
+
+/* True if archiving the transit key versions in `value` does not keep them all usable, because a
+ * deletion marker lists some of them. The marker of a deletion arrives before the key that was
+ * created afterwards: its record is older, and anti-entropy copies keys in ascending order. */
+static bool has_deleted_version(struct region_state *s, struct span ring_key, struct span value)
+{
+    struct marker_search x = { .prefix =
+                                   keyring_archive_key_prefix(KEYRING_DELETED, ring_key, &s->out) };
+    if (s->rejoin_rules && secret_keys_read(value, &s->out, &x.keys) == ERR_OK)
+        kv_scan(s->kv, x.prefix, 0, visit_marker, &x);
+    return x.found;
+}
+
 bool keyring_archive_keys_lost_in_conflict(struct region_state *s, const struct region_entry *loser,
                                            const struct region_entry *winner)
 {
@@ -27,22 +54,32 @@ bool keyring_archive_keys_lost_in_conflict(struct region_state *s, const struct 
          * replacement, so archive the key again. */
         struct span rest = span_from(loser->key, strlen(KEYRING_KEPT));
         struct keyring_entry again = { ARENA_JOIN(&s->out, SPAN(KEYRING_NEW), rest), loser->value };
-        if (winner->there == THERE_NOTHING)
+        if (winner->there != THERE_NOTHING)
+            return true;
+        if (keyring_is_transit_archive_entry(loser->key) &&
+            has_deleted_version(s, keyring_transit_key_of_archive_entry(loser->key, &s->out),
+                                loser->value))
+            conflict_add(s, region_entry_group_id(s, loser), loser, winner, "revoked");
+        else
             keep(s, again, winner);
         return true;
     }
     struct keyring_loss loss = keyring_find_keys_lost_in_conflict(
         loser->key, loser->value, winner->there == THERE_VALUE ? winner->value : SPAN_NONE,
         winner->there == THERE_DELETED, &s->out);
+    if (winner->there == THERE_VALUE && keyring_is_transit_key(loser->key) &&
+        has_deleted_version(s, loser->key, loss.keep.value)) {
+        conflict_add(s, AUTH_GROUP, loser, winner, "revoked");
+        return true;
+    }
     keep(s, loss.keep, winner);
     return loss.only_keys;
 }
 
-/* `cancels_restamps` is set from cluster version 24 on. Older releases drop a deleted archive
- * entry, and all members must agree. */
+/* Older releases drop a deleted archive entry, and all members must agree. */
 bool keyring_saves_archive_entry(const struct region_state *s, const struct region_entry *e)
 {
-    return s->cancels_restamps && e->space == REGION_KEY && e->there == THERE_VALUE &&
+    return s->archive_rules && e->space == REGION_KEY && e->there == THERE_VALUE &&
            keyring_is_transit_archive_entry(e->key);
 }
 

@@ -124,6 +124,16 @@ void region_enable_restamp_cancellation(struct region_state *s, bool enabled)
     s->cancels_restamps = enabled;
 }
 
+void region_enable_key_archive_conflicts(struct region_state *s, bool enabled)
+{
+    s->archive_rules = enabled;
+}
+
+void region_enable_rejoin_rules(struct region_state *s, bool enabled)
+{
+    s->rejoin_rules = enabled;
+}
+
 void region_enable_revocation_features(struct region_state *s, bool enabled)
 {
     s->revocation_rules = enabled;

@@ -80,9 +80,18 @@ void region_enable_durable_denylists(struct region_state *s, bool enabled);
 void region_enable_restore_rules(struct region_state *s, bool enabled);
 
 /* From cluster version 24 on, a restamp is cancelled if the region cannot catch up with the other
- * regions (restamp.c), and a deleted transit key's archived versions are saved as conflicts
- * (keyring.c). Call before each region command. */
+ * regions (restamp.c). Call before each region command. */
 void region_enable_restamp_cancellation(struct region_state *s, bool enabled);
+
+/* From cluster version 24 on, a deleted transit key's archived versions are saved as conflicts
+ * (keyring.c). Call before each region command. */
+void region_enable_key_archive_conflicts(struct region_state *s, bool enabled);
+
+/* Enables the rules of cluster version 25, which matter when an expelled region rejoins. A losing
+ * write of a transit key that was deleted and created again is saved as a conflict (keyring.c), and
+ * a repeated revocation is not mistaken for the earlier one (entry.c). Call before each region
+ * command. */
+void region_enable_rejoin_rules(struct region_state *s, bool enabled);
 
 /* Returns the name of the user that the last command deleted through anti-entropy, or an empty
  * span. The caller cannot find this out from the stored users, because the user may have been

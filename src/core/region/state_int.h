@@ -147,6 +147,8 @@ struct region_state {
     bool clock_rules;      /* see region_enable_clock_correction */
     bool denylist_rules;   /* see region_enable_durable_denylists */
     bool cancels_restamps; /* see region_enable_restamp_cancellation */
+    bool archive_rules;    /* see region_enable_key_archive_conflicts */
+    bool rejoin_rules;     /* see region_enable_rejoin_rules */
     int64_t command_ms;    /* the time of the region command that is running, or 0 */
     struct arena out;
     struct buf scratch;

@@ -74,6 +74,23 @@ uint64_t keyring_key_fingerprint(const struct secret_key *k)
     return siphash(key, k->material, SPAN_NONE);
 }
 
+bool keyring_marker_lists(struct span marker, uint64_t fingerprint)
+{
+    uint64_t listed;
+    while (span_u64(&marker, &listed))
+        if (listed == fingerprint)
+            return true;
+    return false;
+}
+
+bool keyring_marker_lists_any(struct span marker, const struct secret_keys *keys)
+{
+    for (size_t i = 0; i < keys->n; i++)
+        if (keyring_marker_lists(marker, keyring_key_fingerprint(&keys->items[i])))
+            return true;
+    return false;
+}
+
 bool keyring_update_drops_versions(struct span before, struct span after, struct arena *arena)
 {
     struct secret_keys was, is;

@@ -64,22 +64,11 @@ uint64_t key_archive_transit_key_id(const struct secret_keys *key)
     return id;
 }
 
-static bool marker_lists(const struct kv_version *marker, uint64_t wanted)
-{
-    uint64_t fingerprint;
-    for (struct span rest = kv_value(marker); span_u64(&rest, &fingerprint);)
-        if (fingerprint == wanted)
-            return true;
-    return false;
-}
-
 /* True if `marker` records the deletion of `key`, and not that of another key with its name. */
 static bool marker_is_of(const struct kv_version *marker, const struct secret_keys *key)
 {
-    for (size_t i = 0; i < key->n; i++)
-        if (marker_lists(marker, keyring_key_fingerprint(&key->items[i])))
-            return true;
-    return key->n && marker_lists(marker, key_archive_transit_key_id(key));
+    return key->n && (keyring_marker_lists(kv_value(marker), key_archive_transit_key_id(key)) ||
+                      keyring_marker_lists_any(kv_value(marker), key));
 }
 
 static struct kv_range_result deletion_markers(struct node *n, struct span ring_key)
@@ -107,7 +96,7 @@ static bool was_deleted(const struct kv_range_result *markers, const struct secr
 {
     uint64_t fingerprint = markers->n ? keyring_key_fingerprint(k) : 0;
     for (size_t i = 0; i < markers->n; i++)
-        if (marker_lists(markers->items[i], fingerprint))
+        if (keyring_marker_lists(kv_value(markers->items[i]), fingerprint))
             return true;
     return false;
 }
