@@ -209,11 +209,8 @@ void large_delete_abort(struct node *n, enum err e)
 
 void large_delete_fail_caller_if_timed_out(struct node *n, int64_t before_ms)
 {
-    struct waiter *t = n->state.replica->long_proposal.waiter;
-    if (!t || n->state.replica->long_proposal.since_ms >= before_ms)
-        return;
-    n->state.replica->long_proposal.waiter = NULL;
-    waiter_deliver_error(n, t, ERR_TIMEOUT);
+    if (n->state.replica->long_proposal.since_ms < before_ms)
+        proposal_time_out(n, &n->state.replica->long_proposal);
 }
 
 /* ---- once per loop iteration ---- */

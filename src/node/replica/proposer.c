@@ -726,20 +726,29 @@ void proposer_process_pending(struct node *n)
     forward_process_reads(n); /* A write that waited for a read index is proposed here. */
 }
 
-/* Times out the waiters of uncommitted entries. Such an entry may still be committed later. */
+void proposal_time_out(struct node *n, struct proposal *p)
+{
+    struct proposal late = *p;
+    p->note = NULL;
+    p->waiter = NULL;
+    if (late.note)
+        late.note->end(n, late.note, ERR_TIMEOUT, NULL, NULL);
+    if (late.waiter)
+        waiter_deliver_error(n, late.waiter, ERR_TIMEOUT);
+}
+
+/* Times out the proposals of uncommitted entries. Such an entry may still be committed later. */
 void proposer_expire_requests(struct node *n)
 {
     struct awaited_queue *q = &n->state.replica->awaited;
     int64_t before = loop_now_ms(n->loop) - REQUEST_TIMEOUT_MS;
     for (size_t i = q->head; i < q->items.n; i++) {
         struct proposal *p = &q->items.items[i].proposal;
-        struct waiter *t = p->waiter;
-        if (!t || p->since_ms >= before)
+        if ((!p->waiter && !p->note) || p->since_ms >= before)
             continue;
-        p->waiter = NULL;
         p->timed_out = true;
         n->metrics.proposals_failed++;
-        waiter_deliver_error(n, t, ERR_TIMEOUT);
+        proposal_time_out(n, p);
     }
     large_delete_fail_caller_if_timed_out(n, before);
     forward_expire_requests(n);

@@ -268,6 +268,9 @@ void proposer_process_pending(struct node *n);
 void proposer_fail_all(struct node *n); /* at shutdown, fails all pending requests */
 void proposer_on_checkpoint_installed(
     struct node *n); /* called after a received checkpoint replaced the state */
+/* Reports ERR_TIMEOUT to the proposal's observer and waiter, and removes both from it. The observer
+ * does not wait for the real outcome, because this process may be killed before that is known. */
+void proposal_time_out(struct node *n, struct proposal *p);
 void proposer_expire_requests(struct node *n);
 void proposer_on_raft_timer(void *context);
 void proposer_on_commit_timer(void *context);
