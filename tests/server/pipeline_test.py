@@ -5,6 +5,7 @@ import os
 import tempfile
 import time
 
+import grpc
 import pytest
 
 from lib.discovery import SECONDS, DiscoveryTest, b64
@@ -102,6 +103,31 @@ class AuditTest(DiscoveryTest):
         self.assertEqual(["%(door)s %(user)s %(request)s" % line for line in self.refusals()],
                          ["consul root write", "consul root write", "eureka root write",
                           "gateway root oversized", "rest ann snapshot", "gateway ann defragment"])
+
+    def test_a_failed_condition_is_not_logged_as_a_success(self) -> None:
+        self.assertEqual(self.call("DELETE", "/v1/config/a")[0], 404)
+        with grpc.insecure_channel(self.node.endpoint) as channel:
+            with self.assertRaisesRegex(grpc.RpcError, "NOT_FOUND"):
+                channel.unary_unary("/confman.v1.Configs/Delete")(b"\x0a\x01a", timeout=SECONDS)
+        self.must("POST", "/v3/kv/txn", {"compare": [{"key": b64("a"), "version": 7}],
+                                         "success": [{"request_put": {"key": b64("a")}}]})
+        self.refusals()
+        with open(self.log) as f:
+            self.assertEqual(["%(door)s %(result)s" % json.loads(line) for line in f],
+                             ["rest config_not_found", "grpc config_not_found", "gateway ok",
+                              "gateway ok"])
+
+    def test_denied_renewals_have_a_line(self) -> None:
+        self.enable_auth()
+        ann = self.add_reader("ann")
+        session = self.must("PUT", "session/create", {"TTL": "1h"})["ID"]
+        lease = self.must("POST", "/v3/lease/grant", {"TTL": 3600})["ID"]
+        self.must("POST", "/v3/kv/put", {"key": b64("a"), "lease": lease})
+        for token in (self.root, ann):
+            self.call("PUT", "session/renew/" + session, token=token)
+            self.call("POST", "/v3/lease/keepalive", {"ID": lease}, token)
+        self.assertEqual(["%(door)s %(user)s %(result)s" % line for line in self.refusals()],
+                         ["consul ann permission_denied", "gateway ann permission_denied"])
 
     def test_a_failed_tool_call_has_its_own_error(self):
         self.must("POST", "/mcp", dict(jsonrpc="2.0", id=1, method="tools/call",

@@ -19,6 +19,8 @@ struct audit_note {
     struct buf asked;    /* JSON fields that are written only if the request fails */
     size_t caller_bytes; /* length of the start of `text` that describes the caller */
     bool nobody;         /* the caller is anonymous */
+    bool is_public;      /* the request can succeed without any permission */
+    bool is_attempt;     /* if a compare fails, the call retries the write or logs its refusal */
 };
 
 /* ---- lines ---- */
@@ -42,6 +44,8 @@ static const char *name_of(const struct request *r)
         return "snapshot";
     if (r->type == REQUEST_DEFRAGMENT)
         return "defragment";
+    if (r->type == REQUEST_LEASE_RENEW) /* It is never proposed, so only refusals are logged. */
+        return "lease_renew";
     return request_writes(r) ? request_name(r->type) : NULL;
 }
 
@@ -103,7 +107,8 @@ static void write_subject(struct jsonw *w, const struct request *r)
     } else if (r->type == REQUEST_COMPACT) {
         jsonw_name(w, "compact_revision");
         jsonw_number(w, r->compact.revision);
-    } else if (r->type == REQUEST_LEASE_GRANT || r->type == REQUEST_LEASE_REVOKE) {
+    } else if (r->type == REQUEST_LEASE_GRANT || r->type == REQUEST_LEASE_REVOKE ||
+               r->type == REQUEST_LEASE_RENEW) {
         write_id(w, "lease", r->lease.id);
     } else if (r->type == REQUEST_LIMIT_SET || r->type == REQUEST_LIMIT_DELETE) {
         write_named(w, r->limit.kind == LIMIT_USER ? "about_user" : "prefix", r->limit.name);
@@ -131,6 +136,13 @@ static struct audit_note *note_open(struct node *n, const char *protocol, const 
     jsonw_text(&w, user);
     note->caller_bytes = note->text.len;
     return note;
+}
+
+static void note_close(struct node *n, struct audit_note *note)
+{
+    buf_close(&note->text);
+    buf_close(&note->asked);
+    mem_free(&n->alloc, note, sizeof(*note));
 }
 
 /* A call that is refused early has no protocol yet, but its listener or method may have one. */
@@ -194,25 +206,29 @@ void audit_log_internal_write_with_fields(struct node *n, const struct request *
     replica_observe_last_proposal(n, &note->note);
 }
 
+/* Writes the keys of the puts and deletes in both branches, including nested transactions. *room is
+ * the number of keys that may still be written. */
+static void write_txn_keys(struct jsonw *w, const struct kv_txn *t, size_t *room)
+{
+    for (size_t i = 0; i < t->n_success + t->n_failure && *room; i++) {
+        const struct kv_op *op = i < t->n_success ? &t->success[i] : &t->failure[i - t->n_success];
+        if (op->type == KV_OP_TXN) {
+            write_txn_keys(w, op->txn, room);
+        } else if (op->type == KV_OP_PUT || op->type == KV_OP_DELETE) {
+            write_bytes(w, op->type == KV_OP_PUT ? op->put.key : op->del.key);
+            --*room;
+        }
+    }
+}
+
 /* Lists the keys that a transaction may write. The keys that it actually writes are logged after it
  * is applied. */
 static void write_requested_keys(struct jsonw *w, const struct kv_txn *t)
 {
-    const struct {
-        const struct kv_op *ops;
-        size_t n;
-    } branches[] = { { t->success, t->n_success }, { t->failure, t->n_failure } };
-    size_t told = 0;
+    size_t room = AUDIT_KEYS_MAX;
     jsonw_name(w, "asked");
     jsonw_array(w);
-    for (size_t b = 0; b < 2; b++)
-        for (size_t i = 0; i < branches[b].n && told < AUDIT_KEYS_MAX; i++) {
-            const struct kv_op *op = &branches[b].ops[i];
-            if (op->type != KV_OP_PUT && op->type != KV_OP_DELETE)
-                continue;
-            write_bytes(w, op->type == KV_OP_PUT ? op->put.key : op->del.key);
-            told++;
-        }
+    write_txn_keys(w, t, &room);
     jsonw_array_end(w);
 }
 
@@ -278,12 +294,12 @@ static void write_changes(struct jsonw *w, const struct machine_done *d)
     write_keys(w, "deleted", d->changes, d->n_changes - puts, true);
 }
 
-/* Rate-limits the lines for anonymous failures. Otherwise any client that can reach the port could
- * rotate older records out of the log. */
+/* Rate-limits the lines that an anonymous caller can cause without any permission. Otherwise any
+ * client that can reach the port could rotate older records out of the log. */
 static bool is_rate_limited(struct audit *a, const struct audit_note *note, enum err e)
 {
     int64_t now = loop_now_ms(a->node->loop);
-    if (!note->nobody || e == ERR_OK)
+    if (!note->nobody || (e == ERR_OK && !note->is_public))
         return false;
     if (now - a->nobody_ms >= 1000) {
         a->nobody_ms = now;
@@ -329,9 +345,7 @@ static void audit_end(struct node *n, struct audit_note *note, enum err e,
         buf_u8(&a->lines, '\n');
         n->metrics.audit_lines++;
     }
-    buf_close(&note->text);
-    buf_close(&note->asked);
-    mem_free(&n->alloc, note, sizeof(*note));
+    note_close(n, note);
 }
 
 void audit_log_secret_read(struct call *call, const struct secret_ask *a, int64_t version,
@@ -367,6 +381,18 @@ void audit_log_sensitive_read(struct call *call, const char *request, const char
     jsonw_put_string(&w, "request", request);
     for (size_t i = 0; i < n; i++)
         write_named(&w, names[i], values[i]);
+    struct reply reply = { .err = e, .revision = kv_revision(call->node->machine.kv) };
+    audit_end(call->node, note, e, &reply, NULL);
+}
+
+void audit_log_seal_action(struct call *call, bool unseals, enum err e)
+{
+    struct audit_note *note = note_begin_for_caller(call);
+    if (!note)
+        return;
+    call->audited = true;
+    note->is_public = unseals;
+    jsonw_put_string(&(struct jsonw){ &note->text, true }, "request", unseals ? "unseal" : "seal");
     struct reply reply = { .err = e, .revision = kv_revision(call->node->machine.kv) };
     audit_end(call->node, note, e, &reply, NULL);
 }
@@ -426,6 +452,11 @@ static void log_auth_change(struct node *n, const struct audit_note *update,
 static void on_outcome(struct node *n, struct proposal_observer *note, enum err e,
                        const struct reply *reply, const struct machine_done *done)
 {
+    if (((struct audit_note *)note)->is_attempt && reply && reply->err == ERR_OK &&
+        !reply->txn.succeeded && !done->n_changes) {
+        note_close(n, (struct audit_note *)note);
+        return;
+    }
     for (size_t i = 0; reply && i < reply->auth_changes.n; i++)
         log_auth_change(n, (struct audit_note *)note, &reply->auth_changes.items[i], reply);
     audit_end(n, (struct audit_note *)note, e, reply, done);
@@ -440,6 +471,8 @@ struct proposal_observer *audit_begin_write_record(struct call *call, const stru
         buf_text(&note->text, ",\"now\":true");
     if (call->overrides_guard)
         buf_text(&note->text, ",\"override\":true");
+    /* In etcd's API, a transaction whose compare fails is a success. */
+    note->is_attempt = r->type == REQUEST_TXN && !r->goal && (call->rest || !r->plain);
     note->note.end = on_outcome;
     return &note->note;
 }

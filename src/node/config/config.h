@@ -79,6 +79,8 @@ void audit_log_secret_read(struct call *call, const struct secret_ask *a, int64_
  * decryption. names and values are n additional fields, at most 4, that identify the data. */
 void audit_log_sensitive_read(struct call *call, const char *request, const char *const *names,
                               const struct span *values, size_t n, enum err e);
+/* Logs a request to seal or unseal this member, with the result e. */
+void audit_log_seal_action(struct call *call, bool unseals, enum err e);
 /* Logs an attempt to read a value of an external provider for a reference. */
 void audit_log_provider_read(struct call *call, struct span provider, struct span path, enum err e);
 void audit_log_if_export(struct call *call, enum err e); /* logs the call if it is an export */

@@ -662,7 +662,7 @@ void consul_keys_set_acl_resources(struct consul_query *q)
         describe_ops(q);
     } else {
         q->resource = call_acl_resource_for_key(CALL_PUT, SPAN(COORDINATE_SESSIONS));
-        q->request.writes = op != CONSUL_SESSION_RENEW;
+        q->request.writes = true;
         q->request.unmetered = op != CONSUL_SESSION_CREATE;
     }
 }

@@ -447,6 +447,7 @@ static void unseal(struct call *call)
     enum err e = seal_unseal(call->node, a);
     cipher_wipe((void *)(uintptr_t)a->data.data, a->data.len);
     call->node->metrics.unseal_refused += e == ERR_SHARE;
+    audit_log_seal_action(call, true, e);
     if (e == ERR_OK)
         respond_status(call);
     else
@@ -458,6 +459,7 @@ static void seal_node(struct call *call)
     struct node *n = call->node;
     struct request r = { .type = REQUEST_PUT, .put = { .key = SPAN(SECRET_SEAL) } };
     enum err e = call_authorize_kv_request(call, &r);
+    audit_log_seal_action(call, false, e);
     if (e != ERR_OK) {
         fail_request(call, e);
         return;
@@ -496,6 +498,8 @@ static void copy_seal(struct call *call, struct secret_work *w)
     if (e == ERR_OK)
         e = a->verb == SECRET_IMPORT ? seal_import(call, a->data, &detail)
                                      : seal_export_settings(call->node, &out.data, &detail);
+    if (a->verb == SECRET_EXPORT)
+        audit_log_sensitive_read(call, "seal_export", NULL, NULL, 0, e);
     if (e != ERR_OK)
         secrets_refuse(call, e, detail);
     else if (a->verb == SECRET_EXPORT)
