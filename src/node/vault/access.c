@@ -124,10 +124,7 @@ static void set_token_owner(struct vault_work *w, const struct bearer_token *t)
 {
     if (!t->chosen || w->call->token_owner)
         return;
-    struct bearer_token login = *t;
-    for (int i = 0; !t->user.len && i <= CLIENT_TOKEN_GENERATIONS_MAX; i++)
-        if (!vault_load_parent_token(w, &login))
-            break;
+    struct bearer_token login = t->user.len ? *t : vault_find_login_token(w, t);
     struct span *owner = ARENA_NEW(&w->call->arena, struct span);
     *owner = arena_copy(&w->call->arena, t->user.len ? t->user : token_user_name(w, &login));
     w->call->token_owner = owner;

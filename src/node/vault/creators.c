@@ -71,6 +71,36 @@ bool vault_load_parent_token(struct vault_work *w, struct bearer_token *t)
     return true;
 }
 
+struct bearer_token vault_find_login_token(struct vault_work *w, const struct bearer_token *t)
+{
+    struct bearer_token oldest = *t, stored;
+    struct span bytes;
+    for (int i = 0; i <= CLIENT_TOKEN_GENERATIONS_MAX; i++)
+        if (!vault_load_parent_token(w, &oldest))
+            break;
+    bool has_login = span_sized(&oldest.creators, SIZE_MAX, &bytes) &&
+                     bearer_token_read(bytes, &stored) == ERR_OK && stored.display.len;
+    return has_login ? stored : oldest;
+}
+
+struct span vault_encode_login_creator(struct vault_work *w, const struct bearer_token *t)
+{
+    if (t->user.len || !t->chosen || w->node->machine.level < MACHINE_LEVEL_TOKEN_BOUNDS)
+        return SPAN_NONE;
+    struct bearer_token login = vault_find_login_token(w, t), stored = policy_identity(&login);
+    struct buf all, one;
+    if (!login.chosen)
+        return SPAN_NONE;
+    stored.display = login.display;
+    stored.role = login.role;
+    buf_open(&all, w->arena->alloc);
+    buf_open(&one, w->arena->alloc);
+    bearer_token_write(&stored, &one);
+    buf_sized(&all, buf_all(&one));
+    buf_close(&one);
+    return arena_take(w->arena, &all);
+}
+
 const struct vault_creator *vault_list_token_creators(struct vault_work *w,
                                                       const struct bearer_token *t)
 {
@@ -158,6 +188,7 @@ bool vault_make_token_orphan(struct vault_work *w, struct bearer_token *t)
     }
     buf_open(&all, w->arena->alloc);
     buf_open(&one, w->arena->alloc);
+    buf_span(&all, vault_encode_login_creator(w, t));
     for (const struct vault_creator *c = creators; c && can_store; c = c->next) {
         /* Do not store a creator token that has no policies of its own. Its restrictions come from
          * its user's roles, and those apply to the orphan token anyway, because both tokens have

@@ -114,6 +114,7 @@ static bool wrap(struct vault_work *w, const struct bearer_token *creator, struc
     if (response.len > SECRET_RECORD_MAX)
         return VAULT_FAIL(w, 413, "a response of more than 1 MiB cannot be wrapped");
     bind_to_creator(w, creator, &h.token);
+    h.token.creators = vault_encode_login_creator(w, creator);
     vault_token_extend(w, &h.token, 0);
     if (h.token.expires_ms <= now_ms)
         return vault_check_err(w, ERR_AUTH_TOKEN);
@@ -164,6 +165,10 @@ bool vault_on_unwrap(struct vault_work *w)
                                   json_pack("{sosssI}", "creation_path", vault_json_string(t->path),
                                             "creation_time", vault_format_time(w, t->created_ms),
                                             "creation_ttl", (json_int_t)(t->ttl_ms / 1000)));
+    /* Unwrapping needs no authentication, so the request may have no user yet. The audit log then
+     * names the caller's own token if it is valid, and otherwise the wrapping token. */
+    if (!w->pipeline.user.len)
+        vault_set_caller(w, w->caller.key.len && w->unproven == ERR_OK ? &w->caller.token : t);
     struct span response = read_entry(w, &h, entry_key(w, &h, "response"));
     vault_token_remove(w, h.key);
     if (w->route->op == VAULT_REWRAP)

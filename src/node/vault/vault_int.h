@@ -298,6 +298,13 @@ struct vault_creator {
 };
 /* Replaces *t by the token that created it. Returns false if t has no parent token. */
 bool vault_load_parent_token(struct vault_work *w, struct bearer_token *t);
+/* Returns the token of the login that t descends from. If t or one of its ancestors is an orphan,
+ * the result has only the fields that vault_encode_login_creator stores. */
+struct bearer_token vault_find_login_token(struct vault_work *w, const struct bearer_token *t);
+/* Encodes the login that t descends from as the first entry of a token's `creators`. It is the only
+ * entry with a display name and a role, which name the owner in rate limits and the audit log.
+ * Returns an empty span if t has a user, because that user is the owner. */
+struct span vault_encode_login_creator(struct vault_work *w, const struct bearer_token *t);
 /* Lists the creators whose "deny" rules also bind t. The list is valid during this pass. */
 const struct vault_creator *vault_list_token_creators(struct vault_work *w,
                                                       const struct bearer_token *t);
