@@ -239,8 +239,8 @@ class PartitionTest(unittest.TestCase):
         self.register(b, "majority", 5)
         self.register(c, "moves", 6)
         self.assertEqual(self.found(c), {"steady": 1, "minority": 4, "moves": 6})
-        self.assertEqual(self.post(c, "/v1/register", "guest:guest", service="web", port=9).status,
-                         403)
+        answer = self.post(c, "/v1/register", "guest:guest", service="web", port=9)
+        self.assertEqual((answer.status, answer.headers.get("x-confman-provisional")), (403, None))
         answer = self.post(c, "/v1/register", service="web", id="native", port=7, ttl_s=0)
         self.assertEqual(answer.headers.get("x-confman-provisional"), "true", answer)
         listed = curl(c.url + "/v1/services/web", "-u", "root:secret").json

@@ -430,6 +430,8 @@ class Routes(unittest.TestCase):
                 answer = end.exception() or end.result()
                 self.expect(one, not answer or getattr(answer, "verdict", "") in (DENIED, UNKNOWN),
                             "is not refused: %s" % (answer,))
+                self.expect(one, "user name is empty" not in getattr(answer, "text", ""),
+                            "does not report the revoked credential")
                 call.close()
         self.report("revocation")
 
@@ -471,6 +473,8 @@ class Routes(unittest.TestCase):
         for one, answer in self.send_all(self.client, prepared):
             self.expect(one, (answer.verdict == UNAVAILABLE) != routes.is_available(one),
                         str(answer))
+            self.expect(one, answer.status < 400 or "X-Confman-Provisional" not in answer.headers,
+                        "a refusal is marked as provisional")
         self.report("no quorum")
         strict = [(one, dict(words, consistency=level)) for one, words in prepared
                   for level in ("linearizable", "home") if one in LEVEL_READS]

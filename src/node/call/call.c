@@ -361,6 +361,7 @@ void call_answer_http(struct call *call, const struct http_answer *a)
     bool succeeded = a->status < 400;
     if (!succeeded)
         call_audit_refusal(call, error_of(a));
+    call->provisional &= succeeded;
     if (call_mcp(call))
         a = call_wrap_as_mcp_result(call, a);
     a = reserve_or_refuse(call, a, succeeded, &refusal) ? &refusal : a;

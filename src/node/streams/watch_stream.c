@@ -572,8 +572,10 @@ static void end_denied(struct watch_stream *s, struct watcher *w, enum err e)
     int64_t id = w->id;
     n->metrics.watch_denied++;
     remove_watcher(s, w);
+    if (e == ERR_USER_EMPTY && s->user.len) /* The stream's credential is no longer valid. */
+        e = ERR_AUTH_TOKEN;
     if (call_flagd(s->call)) {
-        call_end(s->call, e == ERR_USER_EMPTY && s->user.len ? ERR_AUTH_TOKEN : e);
+        call_end(s->call, e);
         return;
     }
     if (!s->etcd) {
