@@ -66,10 +66,19 @@ class OutsideTheHome(unittest.TestCase):
                            self.us.headers)
         eventually(lambda: put().status == 200)
         eventually(lambda: services("&consistent").headers.get(
-            "x-consul-effective-consistency") == "stale")
+            "x-consul-effective-consistency") == "consistent")
+        for name in "first", "second":
+            registered = request(self.eu.consul, "PUT", "/v1/agent/service/register",
+                                 dict(Name=name, Port=80), self.eu.headers)
+            self.assertEqual(registered.status, 200)
+            self.assertIn(name, services("&consistent").json)
+            for path in "health/service/", "catalog/service/":
+                found = request(self.us.consul, "GET", f"/v1/{path}{name}?dc=eu&consistent", None,
+                                self.us.headers)
+                self.assertEqual(len(found.json), 1)
         eventually(lambda: services("&leader").status == services("&max_stale=1s").status == 200)
         with self.all.without(self.eu):
-            eventually(lambda: services("&consistent").status == 500)
+            self.assertEqual(services("&consistent").status, 500)
             self.assertEqual(services("").status, 200)
             self.assertEqual(services("&max_stale=1ms").status, 500)
             self.assertIn(put().status, (503, 504))

@@ -98,7 +98,8 @@ static bool datacenter_is_reachable(const struct consul_query *q)
     const struct node *n = q->owner->node;
     struct span name = datacenter_of(q);
     if (is_remote(q))
-        return copy_can_answer(&q->call) && !q->call.max_stale_ms && !q->call.leader;
+        return copy_can_answer(&q->call) && !q->call.max_stale_ms && !q->call.leader &&
+               q->call.consistency != CONSUL_CONSISTENT;
     return span_is(name, n->params.datacenter) || span_equal(name, registry_datacenter(n));
 }
 
@@ -186,13 +187,7 @@ static void respond_from_catalog(struct consul_query *q, const struct catalog *c
 {
     struct http_answer a;
     bool zipped = false;
-    if (q->call.consistency == CONSUL_CONSISTENT && region_of(q) &&
-        region_of(q)->age_ms > CATALOG_AWAY_MS)
-        consul_build_text_response(
-            500, SPAN("No path to datacenter: remove ?consistent to read its last known catalog"),
-            &a);
-    else
-        consul_get_or_build_response(q, c, &a, &zipped);
+    consul_get_or_build_response(q, c, &a, &zipped);
     if (a.status != 200) {
         consul_respond(q->owner, &a);
         return;
