@@ -1,5 +1,8 @@
 """A restored backup does not take the place of a region that is still running."""
 import contextlib
+import itertools
+import os
+import shutil
 import subprocess
 import unittest
 
@@ -20,8 +23,9 @@ def alarm(region, kind):
 def cut_off(f, region):
     """Like Federation.without, but does not wait for the regions to agree afterwards."""
     for other in set(f.regions) - {region}:
-        f.proxy.tell("cut", region.door.number, other.door.number)
-        f.proxy.tell("cut", other.door.number, region.door.number)
+        for a, b in itertools.product(region.members, other.members):
+            f.proxy.tell("cut", a.number, b.number)
+            f.proxy.tell("cut", b.number, a.number)
     yield
     f.proxy.tell("heal")
 
@@ -149,6 +153,133 @@ class Standby(unittest.TestCase):
         self.assertNotIn("Keep its disks", str(eu.get("regions")["alarms"]))
         alarm(copy, "duplicate")
         self.assertNotIn("Keep its disks", str(copy.get("regions")["alarms"]))
+
+    def replace(self, f, eu, us):
+        """Restores eu's backup elsewhere, and makes the copy the region's active cluster."""
+        copy = self.restore_elsewhere(f, f.folder + "/backup.snap")
+        copy.cli("region", "rejoin", "--force")
+        us.cli("region", "add", "eu", "--peer", copy.peers[0])
+        return copy
+
+    def test_a_replaced_cluster_stays_on_standby_when_it_restarts_while_cut_off(self):
+        f = self.enterContext(Federation(eu=3, us=1))
+        eu, us = f.join()
+        eu.cli("snapshot", "save", f.folder + "/backup.snap")
+
+        def restart():
+            for m in eu.members:
+                m.kill()
+            for m in eu.members:
+                m.start()
+            for m in eu.members:
+                m.wait_ready(PATIENCE)
+
+        with cut_off(f, eu):
+            restart()
+            eventually(lambda: eu.ask("PUT", "config/k", dict(value=1)).status < 300)
+            self.replace(f, eu, us)
+        lost = alarm(eu, "lost")
+        self.assertRegex(lost, "[1-9] of this cluster's writes")
+        with cut_off(f, eu):
+            restart()
+            for m in eu.members:
+                answer = request(m.port, "PUT", "/v1/config/k", dict(value=2))
+                self.assertEqual(answer.status, 503)
+                self.assertIn("on standby", answer.json["detail"])
+            self.assertEqual(alarm(eu, "lost"), lost)
+            # An operator can still end the standby if the other regions are lost.
+            eu.cli("region", "remove", "us", "--force")
+            eventually(lambda: eu.ask("PUT", "config/k", dict(value=3)).status < 300)
+
+    def test_a_cluster_that_was_replaced_while_it_was_down_acknowledges_no_write(self):
+        f = self.enterContext(Federation(eu=3, us=1))
+        eu, us = f.join()
+        eu.cli("snapshot", "save", f.folder + "/backup.snap")
+        for m in eu.members:
+            m.kill()
+        self.replace(f, eu, us)
+        for m in eu.members:
+            m.start()
+        for m in eu.members:
+            m.wait_ready(PATIENCE)
+        for m in eu.members:
+            self.assertEqual(request(m.port, "PUT", "/v1/config/k", dict(value=1)).status, 503)
+        alarm(eu, "duplicate")
+        self.assertNotIn("Check the link to", eu.door.log())
+
+    def take_the_region_back(self, unreplicated):
+        f = self.enterContext(Federation(eu=1, us=1))
+        eu, us = f.join()
+        eu.cli("region", "share", "r/", "replicated")
+        eventually(lambda: eu.ask("PUT", "keys/r/common", "v").status < 300)
+        f.settle()
+        eu.cli("snapshot", "save", f.folder + "/backup.snap")
+        with cut_off(f, eu):
+            for key in unreplicated:
+                eu.do("PUT", "keys/" + key, "v")
+            copy = self.replace(f, eu, us)
+            eventually(lambda: copy.ask("PUT", "keys/r/copy", "v").status < 300)
+            us.sees("r/copy", "v")
+            eventually(lambda: not any(r.door.metrics()["confman_region_outbox_bytes"]
+                                       for r in (copy, us)))
+        alarm(eu, "duplicate")
+        eu.cli("region", "rejoin", "--force")
+        us.cli("region", "add", "eu", "--peer", eu.peers[0])
+        eu.sees("r/copy", "v")
+        eventually(lambda: [c["key"] for c in eu.get("conflicts")["items"]] == unreplicated)
+        eventually(lambda: eu.ask("PUT", "keys/r/back", "v").status < 300)
+        self.assertEqual(eu.count("confman/failover/lost/"), 0, eu.get("regions")["alarms"])
+        self.assertIn("conflicts: %d stored in this region" % len(unreplicated),
+                      eu.cli("region", "status"))
+
+    def test_recovering_unreplicated_writes_is_not_reported_as_a_disk_rollback(self):
+        self.take_the_region_back(["r/mine"])
+
+    def test_taking_the_region_back_is_not_reported_as_a_disk_rollback(self):
+        self.take_the_region_back([])
+
+    def test_a_disk_image_from_before_a_takeover_is_reported_as_a_rollback(self):
+        f = self.enterContext(Federation(eu=1, us=1))
+        eu, us = f.join()
+        eu.door.stop()
+        shutil.copytree(eu.door.data, eu.door.data + ".old")
+        eu.door.start().wait_ready(PATIENCE)
+        eventually(lambda: eu.ask("PUT", "config/k", dict(value=1)).status < 300)
+        f.settle()
+        eu.cli("snapshot", "save", f.folder + "/backup.snap")
+        eu.door.kill()
+        self.replace(f, eu, us).door.kill()
+        eu.door.wipe()
+        os.rename(eu.door.data + ".old", eu.door.data)
+        eu.door.start().wait_ready(PATIENCE)
+        self.assertIn("set back", alarm(eu, "lost"))
+
+    def test_a_follower_that_lags_behind_a_new_writer_id_is_not_on_standby(self):
+        f = self.enterContext(Federation(eu=3, us=1))
+        eu, us = f.join()
+        follower = next(m for m in eu.members[1:] if not m.metrics()["etcd_server_is_leader"])
+        epoch = us.get("regions")["epoch"]
+        for m in set(eu.members) - {follower}:
+            f.proxy.tell("delay", m.number, follower.number, 700)
+        eu.cli("region", "restamp")
+        new_epoch = us.get("regions")["epoch"]
+        self.assertGreater(new_epoch, epoch)
+        eventually(lambda: request(follower.port, "GET", "/v1/regions").json["epoch"] == new_epoch)
+        self.assertNotIn("standby", follower.log())
+        eventually(lambda: eu.ask("PUT", "config/k", dict(value=1)).status < 300)
+
+    def test_a_rejoin_from_a_region_says_when_it_changes_nothing(self):
+        f = self.enterContext(Federation(eu=1, us=1))
+        eu, us = f.join()
+        self.assertIn("nothing was changed", us.cli("region", "rejoin", "--from", "eu"))
+        with cut_off(f, eu):
+            alarm(us, "away")
+            us.cli("region", "remove", "eu", "--force")
+        alarm(eu, "removed")
+        self.assertIn("run confman region rejoin there",
+                      us.cli("region", "rejoin", "--from", "eu", status=1))
+        eu.cli("region", "rejoin", "--from", "us")
+        f.settle()
 
     def test_a_removed_region_issues_nothing_until_it_rejoins(self):
         f = self.enterContext(Federation(eu=1, us=1, ap=1))

@@ -86,7 +86,7 @@ static void print_status(const json_t *a)
     putchar('\n');
     table_print(prefix_columns, "PREFIX                   POLICY          HOME         REGIONS",
                 json_object_get(a, "prefixes"), prefix_cells);
-    printf("\nepoch %lld%s, conflicts: %lld\n", jsonr_get_integer(a, "epoch"),
+    printf("\nepoch %lld%s, conflicts: %lld stored in this region\n", jsonr_get_integer(a, "epoch"),
            json_is_true(pending) ? " (a change waits for other regions)" : "",
            jsonr_get_integer(a, "conflicts"));
     if (json_is_false(json_object_get(a, "upgraded")))

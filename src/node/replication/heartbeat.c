@@ -375,9 +375,11 @@ static void evaluate_gossip(struct region *r, struct channel *c)
         return;
     c->word_err =
         regions_gossip_validate(r->n->machine.regions, buf_all(&c->word), &r->n->turn, &news);
-    if (c->word_err != ERR_OK || !news || !replica_leader_id(r->n))
+    if (c->word_err != ERR_OK || !news)
         return;
     standby_on_gossip(r, c);
+    if (!replica_leader_id(r->n))
+        return;
     struct region_command word = { .kind = REGION_DO_GOSSIP, .bytes = buf_all(&c->word) };
     /* The result of the proposal is ignored, because the gossip message is evaluated again every
      * second. */

@@ -97,7 +97,8 @@ void home_lease_persist_auto_failover_setting(struct region *r)
 /* ---- after a start ----
  *
  * A member may have started from an old disk image, and would then reuse version numbers. So it
- * does not write as a home before it has compared its records with each reachable region's. */
+ * does not write as a home before it has compared its records with each reachable region's. The
+ * same wait lets it learn that another cluster has replaced this one while it was down. */
 
 static bool awaits_rollback_check(struct region *r)
 {
@@ -107,7 +108,8 @@ static bool awaits_rollback_check(struct region *r)
         struct remote_region *x = r->remotes.items[i];
         if (x->saw_no_rollback || region_find_index_by_name(region_active_table(r), x->name) < 0)
             continue;
-        x->saw_no_rollback = x->ever_heard && !region_sync_peer_is_ahead(r->sync, x->name);
+        x->saw_no_rollback =
+            x->ever_heard && !region_sync_peer_is_ahead(r->sync, x->name) && !standby_may_follow(r);
         awaits = awaits ||
                  (x->ever_heard ? !x->saw_no_rollback && remote_region_is_alive(r, x) : starting);
     }

@@ -77,7 +77,7 @@ void data_loss_detect(struct region *r)
 {
     bool forked =
         r->term && regions_writer_id_change_reason(r->n->machine.regions) == REGION_END_FORKED;
-    if (forked && !r->alarms.forked)
+    if (forked && !r->alarms.forked && !standby_is_taking_region_back(r))
         data_loss_record_event(r, LOSS_ROLLED_BACK, region_own_name(r), 0);
     r->alarms.forked = forked;
     for (size_t i = 0; i < r->remotes.n; i++) {

@@ -33,7 +33,8 @@ enum err region_propose_command(struct region *r, const struct region_command *c
 enum err region_propose_command_with_cluster_id(struct region *r, struct region_command c,
                                                 uint64_t federation_id, struct waiter *t)
 {
-    if (standby_mode_is_on(r))
+    /* Adopting a table that supersedes our writer id would take the region over. */
+    if (standby_mode_is_on(r) || (c.kind == REGION_DO_GOSSIP && standby_is_suspected(r)))
         return ERR_REGION_STANDBY;
     if (c.kind == REGION_DO_GOSSIP)
         c.number = region_sync_find_possibly_diverged_groups(r->sync, c.bytes);

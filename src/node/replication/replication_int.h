@@ -175,11 +175,12 @@ struct fence {
 };
 
 struct standby {
-    /* The writer id that this cluster used before another cluster replaced it as this region. It is
-     * 0 until a newer region table shows that the region has a different writer id. */
-    uint64_t replaced;
-    /* How many records of the writer id `replaced` the other regions did not accept. */
-    uint64_t unreplicated;
+    /* This member's writer id when a newer region table showed that the region has a different one,
+     * or 0. Either another cluster has replaced this one, or this member lags behind its leader. */
+    uint64_t superseded;
+    int64_t superseded_ms; /* when that table was seen, from loop_lasting_ms */
+    bool confirmed;        /* lag is ruled out, so this cluster was replaced */
+    int64_t store_ms;      /* when to check next that the replacement is stored */
     /* The name of a region that has reported a rival, which is another cluster that claims to be
      * our region. Empty if there is no such report. */
     char witness[REGION_NAME_MAX + 1];
@@ -455,9 +456,17 @@ bool standby_mode_is_on(const struct region *r);
 /* Returns FEED_NO_FAULT if this cluster is not on standby. Otherwise returns FEED_DUPLICATE if
  * another cluster is known to act as our region, and FEED_STANDBY if none is. */
 enum feed_fault standby_get_refusal_reason(const struct region *r);
-/* Puts this cluster on standby if the region table received on `c` gives our region another writer
- * id. Call it before proposing that table. */
+/* Notes if the region table received on `c` gives our region another writer id. The cluster goes on
+ * standby once this member knows that it does not merely lag. Call it before proposing the
+ * table. */
 void standby_on_gossip(struct region *r, const struct channel *c);
+/* True if standby_on_gossip has seen another writer id for our region than this member has. */
+bool standby_is_suspected(const struct region *r);
+/* Like standby_is_suspected, but also checks the region tables that are not evaluated yet. */
+bool standby_may_follow(struct region *r);
+/* True if this cluster was replaced without losing records of its own, has taken over again, and
+ * is waiting for a new writer id. */
+bool standby_is_taking_region_back(struct region *r);
 void standby_on_heartbeat(struct region *r, struct channel *c, const struct feed_heartbeat *h);
 void standby_tick(struct region *r);
 /* Returns a region that keeps this standby cluster from becoming active, or an empty name. Each

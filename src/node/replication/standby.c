@@ -7,8 +7,10 @@
  *
  * If no region has contact with a rival, this cluster takes over automatically. Once any region has
  * reported a rival, only an operator can start the takeover. Otherwise a short outage of the rival
- * could hand the region to a forgotten copy. The report is stored in a region-local key, so that it
- * survives restarts and reaches every member. */
+ * could hand the region to a forgotten copy.
+ *
+ * The replacement and the report are stored in region-local keys, so that they survive restarts and
+ * reach every member. */
 #include "node/replication/replication_int.h"
 #include "base/format.h"
 #include "core/keys/keys.h"
@@ -26,11 +28,46 @@ static bool is_restored(const struct region *r)
     return cluster && cluster != r->n->header.cluster_id;
 }
 
-bool standby_mode_is_on(const struct region *r)
+/* ---- learning of a replacement ---- */
+
+#define REPLACEMENT_KEY SPAN("confman/failover/replaced")
+
+/* The value of REPLACEMENT_KEY, which follows the id of the cluster that wrote it. */
+struct replacement {
+    /* The writer id that this cluster used. A takeover changes the id, and so ends the standby. */
+    uint64_t writer_id;
+    uint8_t intact;     /* the result of has_intact_history */
+    struct span gossip; /* the newest region table that this cluster has received */
+};
+
+/* Returns the last replacement of this cluster, or zeros if none is stored. */
+static struct replacement stored_replacement(const struct region *r)
+{
+    const struct kv_version *v =
+        transfer_is_loading_snapshot(r->n) ? NULL : kv_get(r->n->machine.kv, REPLACEMENT_KEY, 0);
+    struct replacement x = { .gossip = v ? kv_value(v) : SPAN_NONE };
+    uint64_t cluster;
+    bool valid = span_u64(&x.gossip, &cluster) && cluster == r->n->header.cluster_id &&
+                 span_u64(&x.gossip, &x.writer_id) && span_u8(&x.gossip, &x.intact);
+    return valid ? x : (struct replacement){ 0 };
+}
+
+bool standby_is_suspected(const struct region *r)
 {
     return region_active_table(r) &&
-           (is_restored(r) ||
-            r->standby.replaced == regions_local_writer_id(r->n->machine.regions));
+           r->standby.superseded == regions_local_writer_id(r->n->machine.regions);
+}
+
+static bool is_replaced(const struct region *r)
+{
+    return (standby_is_suspected(r) &&
+            (r->standby.confirmed || replica_is_caught_up_leader(r->n))) ||
+           stored_replacement(r).writer_id == regions_local_writer_id(r->n->machine.regions);
+}
+
+bool standby_mode_is_on(const struct region *r)
+{
+    return region_active_table(r) && (is_restored(r) || is_replaced(r));
 }
 
 bool region_is_on_standby(const struct node *n)
@@ -57,6 +94,101 @@ static bool read_tables(struct region *r, const struct channel *c, struct region
            regions_gossip_decode_tables(buf_all(&c->word), &r->n->turn, now, next);
 }
 
+/* True if the region table received on `c` is newer than ours, and gives our region another writer
+ * id. */
+static bool supersedes_writer_id(struct region *r, const struct channel *c)
+{
+    const struct region_table *own = region_active_table(r);
+    struct region_table t, next;
+    if (!own || !read_tables(r, c, &t, &next) || t.epoch <= own->epoch)
+        return false;
+    int place = region_find_index_by_name(&t, region_own_name(r));
+    return place >= 0 && t.regions[place].origin != regions_local_writer_id(r->n->machine.regions);
+}
+
+bool standby_may_follow(struct region *r)
+{
+    for (size_t i = 0; i < r->channels.n; i++)
+        if (r->channels.items[i]->word_due && supersedes_writer_id(r, r->channels.items[i]))
+            return true;
+    return standby_is_suspected(r);
+}
+
+/* Decodes the newest region table that was received or stored, and returns its gossip message.
+ * Returns an empty span if no table is newer than ours. */
+static struct span find_newest_table(struct region *r, struct region_table *newest)
+{
+    struct replacement stored = stored_replacement(r);
+    struct span gossip = SPAN_NONE;
+    struct region_table t, next;
+    *newest = *region_active_table(r);
+    for (size_t i = 0; i < r->channels.n; i++)
+        if (read_tables(r, r->channels.items[i], &t, &next) && t.epoch > newest->epoch) {
+            gossip = buf_all(&r->channels.items[i]->word);
+            *newest = t;
+        }
+    if (stored.writer_id == regions_local_writer_id(r->n->machine.regions) &&
+        regions_gossip_decode_tables(stored.gossip, &r->n->turn, &t, &next) &&
+        t.epoch > newest->epoch) {
+        gossip = stored.gossip;
+        *newest = t;
+    }
+    return gossip;
+}
+
+/* True if this cluster has every record of its writer id that the other regions accepted, according
+ * to their table `t`. A cluster whose disk was rolled back lacks some, or has different ones. */
+static bool has_intact_history(struct region *r, const struct region_table *t, struct span gossip)
+{
+    uint64_t id = regions_local_writer_id(r->n->machine.regions);
+    for (const struct region_retired_writer *e = t->ended; e < t->ended + t->n_ended; e++)
+        if (e->origin == id && region_last_applied(r, e->group, id) < e->last)
+            return false;
+    return region_find_retired_writer_id(t, 0, id) &&
+           !region_sync_find_possibly_diverged_groups(r->sync, gossip);
+}
+
+/* Proposes to store the replacement, unless it is already stored with the newest region table.
+ *
+ * The proposal is harmless if this member merely lags: it then follows the change of the writer id
+ * in the log, and names an id that is no longer in use. Only a leader that has caught up is certain
+ * of the replacement, so no other member sets `intact`. */
+static void store_replacement(struct region *r)
+{
+    struct replacement stored = stored_replacement(r);
+    uint64_t id = regions_local_writer_id(r->n->machine.regions);
+    struct region_table newest, old, next;
+    struct span gossip = find_newest_table(r, &newest);
+    if (is_restored(r) || !gossip.len)
+        return;
+    bool intact = replica_is_caught_up_leader(r->n) && has_intact_history(r, &newest, gossip);
+    if (stored.writer_id == id && (stored.intact || !intact) &&
+        regions_gossip_decode_tables(stored.gossip, &r->n->turn, &old, &next) &&
+        old.epoch >= newest.epoch)
+        return;
+    struct txn t = { .arena = &r->n->turn };
+    struct buf value;
+    buf_open(&value, &r->n->alloc);
+    buf_u64(&value, r->n->header.cluster_id);
+    buf_u64(&value, id);
+    buf_u8(&value, intact);
+    buf_span(&value, gossip);
+    txn_require_unchanged(&t, r->n->machine.kv, REPLACEMENT_KEY);
+    txn_put(&t, REPLACEMENT_KEY, &value);
+    /* Ignore errors: the proposal is repeated every second until it is applied. */
+    (void)!replica_propose_txn(r->n, &t);
+}
+
+bool standby_is_taking_region_back(struct region *r)
+{
+    struct replacement stored = stored_replacement(r);
+    struct region_table t, next;
+    return stored.intact && regions_gossip_decode_tables(stored.gossip, &r->n->turn, &t, &next) &&
+           region_find_by_writer_id(&t, regions_local_writer_id(r->n->machine.regions)) >= 0;
+}
+
+/* ---- rivals ---- */
+
 static void found_rival(struct region *r, const struct channel *c)
 {
     snprintf(r->standby.witness, sizeof(r->standby.witness), "%s", c->name);
@@ -76,8 +208,9 @@ static struct span rival_key(const struct region *r)
  * restore from backup. */
 static struct span standby_id(const struct region *r)
 {
+    uint64_t replaced = is_restored(r) ? 0 : regions_local_writer_id(r->n->machine.regions);
     return arena_format_span(&r->n->turn, "%llx %llx ", (unsigned long long)r->n->header.cluster_id,
-                             (unsigned long long)r->standby.replaced);
+                             (unsigned long long)replaced);
 }
 
 static struct span stored_witness(const struct region *r)
@@ -108,15 +241,11 @@ static void store_witness(struct region *r)
 
 void standby_on_gossip(struct region *r, const struct channel *c)
 {
-    const struct region_table *own = region_active_table(r);
-    uint64_t origin = regions_local_writer_id(r->n->machine.regions);
-    struct region_table t, next;
-    if (!own || standby_mode_is_on(r) || !read_tables(r, c, &t, &next) || t.epoch <= own->epoch)
+    if (standby_is_suspected(r) || standby_mode_is_on(r) || !supersedes_writer_id(r, c))
         return;
-    int place = region_find_index_by_name(&t, region_own_name(r));
-    if (place < 0 || t.regions[place].origin == origin)
-        return;
-    r->standby = (struct standby){ .replaced = origin };
+    r->standby = (struct standby){ .superseded = regions_local_writer_id(r->n->machine.regions),
+                                   .superseded_ms = loop_lasting_ms() };
+    r->tick_ms = 0;
     /* The table says that our region now writes under another writer id. If we learn this right
      * after connecting, our disk may just have been rolled back. If we learn it later, another
      * running cluster has taken over our region. */
@@ -163,20 +292,6 @@ void standby_on_heartbeat(struct region *r, struct channel *c, const struct feed
 
 /* ---- taking over ---- */
 
-/* Returns the connection with the newest region table, or NULL if none is newer than ours. */
-static const struct channel *find_newest_table(struct region *r)
-{
-    const struct channel *newest = NULL;
-    uint64_t epoch = region_active_table(r)->epoch;
-    struct region_table t, next;
-    for (size_t i = 0; i < r->channels.n; i++)
-        if (read_tables(r, r->channels.items[i], &t, &next) && t.epoch > epoch) {
-            newest = r->channels.items[i];
-            epoch = t.epoch;
-        }
-    return newest;
-}
-
 /* True if region `name` does not keep this standby cluster from becoming active. That is the case
  * if `name` is being removed, or has reported that it sees no other cluster acting as our
  * region. */
@@ -194,12 +309,21 @@ static bool has_no_objection(struct region *r, struct span name)
     return false;
 }
 
-struct span standby_find_region_that_blocks_takeover(struct region *r)
+/* Returns the first region that reports recent contact with another cluster that acts as our
+ * region, or an empty name. */
+static struct span find_objecting_region(const struct region *r)
 {
-    const struct region_table *t = region_active_table(r);
     for (size_t i = 0; i < r->channels.n; i++)
         if (r->channels.items[i]->up && r->channels.items[i]->hears_us_ms)
             return span_text(r->channels.items[i]->name);
+    return SPAN_NONE;
+}
+
+struct span standby_find_region_that_blocks_takeover(struct region *r)
+{
+    const struct region_table *t = region_active_table(r);
+    if (find_objecting_region(r).len)
+        return find_objecting_region(r);
     for (size_t i = 0; i < t->n_regions; i++)
         if (!span_equal(t->regions[i].name, region_own_name(r)) &&
             !has_no_objection(r, t->regions[i].name))
@@ -209,9 +333,8 @@ struct span standby_find_region_that_blocks_takeover(struct region *r)
 
 bool standby_is_waiting_for_region(struct region *r, struct span name)
 {
-    for (size_t i = 0; i < r->channels.n; i++)
-        if (r->channels.items[i]->up && r->channels.items[i]->hears_us_ms)
-            return span_is(name, r->channels.items[i]->name);
+    if (find_objecting_region(r).len)
+        return span_equal(name, find_objecting_region(r));
     return region_find_index_by_name(region_active_table(r), name) >= 0 &&
            !span_equal(name, region_own_name(r)) && !has_no_objection(r, name);
 }
@@ -222,14 +345,16 @@ bool standby_is_waiting_for_region(struct region *r, struct span name)
  * member. */
 enum err standby_take_over(struct region *r, struct waiter *t)
 {
-    const struct channel *c = find_newest_table(r);
+    struct region_table newest;
+    struct span gossip = find_newest_table(r, &newest);
     struct region_command command = { .kind = REGION_DO_CLOCK, .cluster = r->n->header.cluster_id };
     CHECK(standby_mode_is_on(r));
-    if (!c && !is_restored(r))
+    if (!gossip.len && !is_restored(r))
         return ERR_REGION_UNREACHABLE;
-    if (c) {
+    store_replacement(r);
+    if (gossip.len) {
         command.kind = REGION_DO_GOSSIP;
-        command.bytes = buf_all(&c->word);
+        command.bytes = gossip;
         command.number = region_sync_find_possibly_diverged_groups(r->sync, command.bytes);
     }
     return region_propose_command(r, &command, t);
@@ -238,10 +363,21 @@ enum err standby_take_over(struct region *r, struct waiter *t)
 void standby_tick(struct region *r)
 {
     struct standby *s = &r->standby;
-    if (!standby_mode_is_on(r)) {
+    if (!standby_mode_is_on(r) && !standby_is_suspected(r)) {
         *s = (struct standby){ 0 };
         return;
     }
+    if (region_now_ms(r) >= s->store_ms && replica_leader_id(r->n)) {
+        s->store_ms = region_now_ms(r) + NODE_TICK_MS;
+        store_replacement(r);
+    }
+    /* A follower normally goes on standby when it applies the stored replacement. If a full store
+     * prevents that, it waits until its state is much newer than the table that it has seen. */
+    if (standby_is_suspected(r) &&
+        (int64_t)region_local_staleness_ms(r->n) + RIVAL_MS < loop_lasting_ms() - s->superseded_ms)
+        s->confirmed = true;
+    if (!standby_mode_is_on(r))
+        return;
     if (region_now_ms(r) < s->retry_ms || stored_witness(r).len)
         return;
     if (s->witness[0]) {
@@ -259,24 +395,29 @@ void standby_tick(struct region *r)
 
 /* ---- alarms ---- */
 
-/* Counts this replaced cluster's records that follow the final record in the other regions' table.
- * The last count is kept while no region is connected. */
-static void count_unreplicated(struct region *r)
+/* Counts this replaced cluster's records after the final record in the other regions' table. */
+static uint64_t count_unreplicated(struct region *r)
 {
-    const struct channel *c = find_newest_table(r);
     const struct region_table *own = region_active_table(r);
-    struct standby *s = &r->standby;
-    struct region_table t, next;
-    if (!c || !read_tables(r, c, &t, &next))
-        return;
-    s->unreplicated = 0;
+    uint64_t id = regions_local_writer_id(r->n->machine.regions), count = 0;
+    struct region_table t;
+    if (is_restored(r) || !find_newest_table(r, &t).len)
+        return 0;
     for (const struct region_group *g = own->groups; g < own->groups + own->n_groups; g++) {
-        const struct region_retired_writer *e =
-            region_find_retired_writer_id(&t, g->id, s->replaced);
-        uint64_t wrote = region_last_applied(r, g->id, s->replaced);
+        const struct region_retired_writer *e = region_find_retired_writer_id(&t, g->id, id);
+        uint64_t wrote = region_last_applied(r, g->id, id);
         if (e && wrote > e->last)
-            s->unreplicated += wrote - e->last;
+            count += wrote - e->last;
     }
+    return count;
+}
+
+static bool is_connected(const struct region *r, struct span name)
+{
+    for (size_t i = 0; i < r->channels.n; i++)
+        if (r->channels.items[i]->up && span_is(name, r->channels.items[i]->name))
+            return true;
+    return false;
 }
 
 void standby_raise_alarms(struct region *r)
@@ -291,13 +432,12 @@ void standby_raise_alarms(struct region *r)
     }
     if (!standby_mode_is_on(r) || !replica_is_caught_up(r->n))
         return;
-    if (r->standby.replaced)
-        count_unreplicated(r);
-    if (r->standby.unreplicated)
+    uint64_t unreplicated = count_unreplicated(r);
+    if (unreplicated)
         region_alarms_raise(r, TROUBLE_REPLACED, self,
                             "Another cluster has replaced this one, and %llu of this cluster's "
                             "writes were not replicated",
-                            (unsigned long long)r->standby.unreplicated);
+                            (unsigned long long)unreplicated);
     struct span awaited = standby_find_region_that_blocks_takeover(r), witness = find_witness(r);
     if (witness.len)
         region_alarms_raise(
@@ -307,7 +447,7 @@ void standby_raise_alarms(struct region *r)
             SPAN_ARG(self), SPAN_ARG(witness));
     else if (awaited.len)
         region_alarms_raise(
-            r, TROUBLE_STANDBY, self,
+            r, is_connected(r, awaited) ? TROUBLE_STANDBY_CONNECTED : TROUBLE_STANDBY, self,
             "This cluster refuses shared writes until %.*s reports that it hears no other "
             "%.*s",
             SPAN_ARG(awaited), SPAN_ARG(self));

@@ -95,13 +95,36 @@ static void rejoin_propose(struct region *r, struct region_admin_task_run *t)
         region_admin_task_set_step(r, t, task_await_adoption);
 }
 
+/* Ends a rejoin from a region with which no split is known, if it would have no effect. Returns
+ * true if it has ended the task. */
+static bool end_needless_rejoin(struct region *r, struct region_admin_task_run *t)
+{
+    const struct region_table *table = region_active_table(r);
+    const struct remote_region *x = remote_region_find(r, t->task.region);
+    if (!x) {
+        region_admin_task_finish(t, ERR_REGION_UNKNOWN);
+    } else if (regions_local_region_removal_reason(r->n->machine.regions)) {
+        return false;
+    } else if (region_find_index_by_name(table, x->name) < 0) {
+        EXPLAIN(t,
+                "nothing was changed, because %s was removed. To bring it back, run confman "
+                "region rejoin there. If it has removed this region too, restore the link, wait "
+                "for the alarm split, and run this command again",
+                x->channel.name);
+        region_admin_task_finish(t, ERR_REGION_UNKNOWN);
+    } else if (r->state == FEED_UP && remote_region_is_alive(r, x) && x->epoch == table->epoch) {
+        EXPLAIN(t, "nothing was changed, because this region is up and has no split with %s",
+                x->channel.name);
+        region_admin_task_finish(t, ERR_OK);
+    }
+    return !t->step;
+}
+
 static void rejoin_begin(struct region *r, struct region_admin_task_run *t)
 {
     const struct channel *c = find_split_channel(r, t->task.region);
-    if (t->task.region.len && !c && !remote_region_find(r, t->task.region)) {
-        region_admin_task_finish(t, ERR_REGION_UNKNOWN);
+    if (t->task.region.len && !c && end_needless_rejoin(r, t))
         return;
-    }
     if (c && r->sync_proposer.waiter.waiting)
         /* Wait until the pending command of core/region's sync is applied. It may drop tombstones,
          * and the check below depends on which tombstones are left. */
