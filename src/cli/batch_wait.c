@@ -60,8 +60,10 @@ int cli_poll_batch_until_finished(const struct options *o, json_t **a)
     if (status != EXIT_DONE)
         return cli_error(status, "the batch continues on the server; see confman batch show %lld",
                          id);
-    if (strcmp(jsonr_get_string(*a, "state"), "stopped") != 0)
+    if (strcmp(jsonr_get_string(*a, "state"), "stopped") != 0) {
+        cli_warn_of_local_overrides_in_result(o, *a);
         return EXIT_DONE;
+    }
     return cli_error(EXIT_REFUSED,
                      "%s. %lld of %lld changes are written: confman batch resume %lld "
                      "continues, batch undo %lld reverts them",
@@ -76,9 +78,11 @@ int cli_send_bulk_write(const struct options *o, struct buf *path, struct span b
     patient.patient = true;
     path_query(path, "wait", long_timeout || body.len > SMALL_BYTES ? "false" : NULL);
     int status = door_write(&patient, path, body, false, out);
-    return status == EXIT_DONE && json_object_get(*out, "state")
-               ? cli_poll_batch_until_finished(o, out)
-               : status;
+    if (status == EXIT_DONE && json_object_get(*out, "state"))
+        return cli_poll_batch_until_finished(o, out);
+    if (status == EXIT_DONE)
+        cli_warn_of_local_overrides_in_result(o, *out);
+    return status;
 }
 
 void cli_print_batch_result(const struct options *o, const json_t *a)

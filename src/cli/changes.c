@@ -1,5 +1,5 @@
-/* Prints what a write changes and which environments it affects, and checks the name of its
- * environment for typing errors. */
+/* Prints what a write changes and which environments it affects, checks the name of its
+ * environment for typing errors, and warns of local overrides that hide its effect. */
 #include "cli/changes.h"
 #include <string.h>
 #include <unistd.h>
@@ -234,4 +234,81 @@ int cli_check_environment_typo(const struct options *o)
     json_decref(list);
     buf_close(&path);
     return status;
+}
+
+/* ---- local overrides of flags ---- */
+
+void cli_warn_of_local_override(const struct options *o, const char *environment, const char *name)
+{
+    struct buf path;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/flags/");
+    path_add(&path, name, "");
+    path_query(&path, "environment", environment);
+    json_t *flag = door_try(o, "GET", &path, SPAN_NONE);
+    if (jsonr_get_bool(flag, "local_override"))
+        cli_error(EXIT_DONE,
+                  "warning: flag %s was written, but a local override keeps it off in this region. "
+                  "To switch it on, run confman flag disable in the home region, which ends the "
+                  "override, and then write the flag again",
+                  terminal_escape(name));
+    json_decref(flag);
+    buf_close(&path);
+}
+
+static bool region_has_local_overrides(const struct options *o)
+{
+    struct buf path;
+    size_t i;
+    json_t *alarm;
+    bool found = false;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/regions");
+    json_t *status = door_try(o, "GET", &path, SPAN_NONE);
+    json_array_foreach(json_object_get(status, "alarms"), i, alarm)
+    {
+        found = found || span_is(jsonr_get_text(alarm, "kind"), "flag_override");
+    }
+    json_decref(status);
+    buf_close(&path);
+    return found;
+}
+
+static bool is_flag_change(const json_t *change)
+{
+    return span_is(jsonr_get_text(change, "kind"), "flag");
+}
+
+void cli_warn_of_local_overrides(const struct options *o, const json_t *changes,
+                                 const char *environment, bool incomplete)
+{
+    size_t i, flags = 0;
+    json_t *change;
+    json_array_foreach(changes, i, change)
+    {
+        flags += is_flag_change(change);
+    }
+    /* Overrides are rare, so one request usually saves a request for each flag. */
+    if (dry_run_is_active() || (!flags && !incomplete) || !region_has_local_overrides(o))
+        return;
+    json_array_foreach(changes, i, change)
+    {
+        const char *own = json_string_value(json_object_get(change, "environment"));
+        if (is_flag_change(change))
+            cli_warn_of_local_override(o, own ? own : environment, jsonr_get_string(change, "key"));
+    }
+    if (incomplete)
+        cli_error(EXIT_DONE, "warning: local overrides keep some flags off in this region, even if "
+                             "this command switched them on; see confman region status");
+}
+
+void cli_warn_of_local_overrides_in_result(const struct options *o, const json_t *result)
+{
+    const json_t *items = json_object_get(result, "items");
+    if (jsonr_get_bool(result, "local_override"))
+        cli_error(EXIT_DONE, "warning: %s", terminal_escape(jsonr_get_string(result, "warning")));
+    else if (!jsonr_get_bool(result, "dry_run"))
+        cli_warn_of_local_overrides(o, items, NULL,
+                                    jsonr_get_integer(result, "changed") >
+                                        (long long)json_array_size(items));
 }

@@ -410,8 +410,39 @@ class WithUsers(ThreeRegions):
         write = ("flag", "set", "g", json.dumps(ON), *ROOT_USER)
         self.assertIn("a local override keeps it off", ap.cli(*write))
         self.assertNotIn("override", eu.cli(*write))
+        self.assert_other_writes_warn_of_the_override(ap)
         eu.do("PUT", "flags/g", KILLED)
         eventually(lambda: "flag_override" not in alarms(ap))
+
+    def assert_other_writes_warn_of_the_override(self, region):
+        def warns(*words):
+            self.assertIn("flag g was written, but a local override keeps it off",
+                          region.cli(*words, *ROOT_USER))
+
+        def file(content):
+            path = os.path.join(self.all.folder, "input.json")
+            with open(path, "w") as f:
+                json.dump(content, f)
+            return path
+
+        def definition(name):
+            return dict(ON, metadata=dict(by=name))
+
+        def changes(name, key="g"):
+            return dict(changes=[dict(kind="flag", key=key, value=definition(name))])
+
+        version = self.eu.get("flags/g")["version"]
+        folder = os.path.join(self.all.folder, "exported")
+        self.eu.cli("export", "--dir", folder, *ROOT_USER)
+        warns("apply", file(changes("apply")))
+        warns("flag", "rollback", "v%d" % version, "g")
+        warns("flag", "import", file(dict(flags=dict(g=definition("import")))))
+        warns("draft", "publish", str(self.eu.do("POST", "drafts", changes("draft")).json["id"]))
+        self.all.settle()
+        warns("apply", folder)
+        for key, options in ("h", []), ("g", ["--dry-run"]):
+            self.assertNotIn("override",
+                             region.cli("apply", file(changes("quiet", key)), *options, *ROOT_USER))
 
     def test_a_third_region_passes_the_callers_identity_on(self):
         eu, ap = self.eu, self.ap

@@ -68,8 +68,10 @@ static int send_txn(const struct options *o, struct span body, struct arena *are
     path_query(&path, "confirm", option_flag(o, "confirm") ? "true" : NULL);
     path_query(&path, "force", option_flag(o, "force") ? "true" : NULL);
     int status = door_write(o, &path, body, o->json, &a);
-    if (status == EXIT_DONE && a)
+    if (status == EXIT_DONE && a) {
         print_answer(a);
+        cli_warn_of_local_overrides_in_result(o, a);
+    }
     json_decref(a);
     buf_close(&path);
     return status;

@@ -318,26 +318,6 @@ static void warn_of_missing_rule(const struct options *o, struct span definition
     buf_close(&path);
 }
 
-/* The home region answers the write, and does not know of this region's overrides. */
-static void warn_of_local_override(const struct options *o, struct span definition)
-{
-    struct buf path;
-    if (dry_run_is_active() || switches_off(definition))
-        return;
-    buf_open(&path, &cli_heap);
-    path_of(&path, o, o->args[1], "");
-    json_t *flag = door_try(o, "GET", &path, SPAN_NONE);
-    if (jsonr_get_bool(flag, "local_override"))
-        cli_error(
-            EXIT_DONE,
-            "warning: flag %s was written, but a local override keeps it off in this region. "
-            "To end the override, run confman flag disable in the home region, then set the flag "
-            "again",
-            o->args[1]);
-    json_decref(flag);
-    buf_close(&path);
-}
-
 static int run_set(const struct options *o, struct arena *arena)
 {
     struct buf path, body;
@@ -360,7 +340,8 @@ static int run_set(const struct options *o, struct arena *arena)
         status = put_definition(o, &path, buf_all(&body), &f);
     if (status == EXIT_DONE) {
         warn_of_missing_rule(o, buf_all(&body));
-        warn_of_local_override(o, buf_all(&body));
+        if (!dry_run_is_active() && !switches_off(buf_all(&body)))
+            cli_warn_of_local_override(o, option_text(o, "environment"), o->args[1]);
     }
     if (status == EXIT_DONE && f) {
         if (!report_local_override(f))

@@ -1,6 +1,7 @@
 /* Applies a plan step by step, and undoes it if a step fails or a signal arrives. Every write,
  * including those of an undo, is conditional on the state that this process last saw. */
 #include <signal.h>
+#include "cli/changes.h"
 #include "cli/directory/directory_int.h"
 #include "cli/door.h"
 
@@ -130,6 +131,22 @@ static bool repeats_refusal(struct directory_command *r)
     return false;
 }
 
+static void warn_of_local_overrides(const struct directory_command *r, const struct jdoc *items)
+{
+    static const char *const fields[] = { "kind", "environment", "key" };
+    json_t *changes = json_array();
+    for (uint32_t i = 0; i < items->n; i++) {
+        json_t *change = json_object();
+        for (size_t k = 0; k < sizeof(fields) / sizeof(fields[0]); k++) {
+            struct span text = jdoc_get_text(&items->items[i], fields[k]);
+            json_object_set_new(change, fields[k], json_stringn((const char *)text.data, text.len));
+        }
+        json_array_append_new(changes, change);
+    }
+    cli_warn_of_local_overrides(&r->options, changes, NULL, false);
+    json_decref(changes);
+}
+
 static enum outcome_of_write write_transaction(struct directory_command *r, struct plan_step step,
                                                bool undo)
 {
@@ -146,8 +163,11 @@ static enum outcome_of_write write_transaction(struct directory_command *r, stru
     const struct jdoc *items = jdoc_get_typed(answer, "items", JDOC_ARRAY);
     for (size_t i = 0; status == EXIT_DONE && undo && i < step.n; i++)
         step.changes[i]->written = false;
-    for (uint32_t i = 0; status == EXIT_DONE && !undo && items && i < items->n; i++)
-        note_written(step, &items->items[i], &r->scratch);
+    if (status == EXIT_DONE && !undo && items) {
+        for (uint32_t i = 0; i < items->n; i++)
+            note_written(step, &items->items[i], &r->scratch);
+        warn_of_local_overrides(r, items);
+    }
     /* Print no error if the caller will split this step in two and retry each half. */
     if (undo ? step.n > 1 : directory_plan_step_may_be_too_large(r, step))
         return outcome;
