@@ -220,7 +220,7 @@ static bool journals_repeat(const struct registry_work *w)
 static void run_provisional(struct call_request *request)
 {
     struct registry_work *w = request->context;
-    struct txn t;
+    struct txn t = { 0 };
     enum err e = plan(w, &t);
     if (e == ERR_INSTANCE_NOT_FOUND && w->ask.op == CATALOG_DEREGISTER && w->ask.service.len)
         e = ERR_OK;
