@@ -234,6 +234,12 @@ class Revocations(Readable):
             region.cli("region", "restore", c["id"], "--force")
         self.all.settle()
 
+    def discard_key_conflicts(self):
+        for r in self.eu, self.us:
+            for c in r.get("conflicts?prefix=confman/transit/")["items"]:
+                r.ask("DELETE", "conflicts/" + c["id"])
+        self.await_published_archive()
+
     def delete_in_expelled_home(self, mounts, before=lambda mount: None):
         """Leaves the archived versions of each key "k" stored, and hidden by a deletion marker."""
         eu, us = self.eu, self.us
@@ -249,9 +255,7 @@ class Revocations(Readable):
         eu, us = self.eu, self.us
         first = self.archive_a_version(["m"])
         self.delete_in_expelled_home(["m"])
-        for r in eu, us:
-            for c in r.get("conflicts?prefix=confman/transit/")["items"]:
-                r.ask("DELETE", "conflicts/" + c["id"])
+        self.discard_key_conflicts()
         second = dict(m=write(eu, "m/encrypt/k", plaintext=TEXT).json["data"]["ciphertext"])
         write(eu, "m/keys/k/config", deletion_allowed=True)
         self.all.settle()
@@ -327,6 +331,26 @@ class Revocations(Readable):
         texts.append(encrypt(us, "k"))
         self.restore_key("k")
         self.expect_readable((eu, us), [], texts)
+
+    def test_trimming_only_archived_versions_leaves_a_conflict(self):
+        eu, us = self.eu, self.us
+        encrypt(eu, "other")
+        self.all.settle()
+        with self.all.without(eu):
+            us.cli("region", "home", "confman/", "us", "--force")
+            for r in eu, us:
+                create_key(r, "k")
+        self.discard_key_conflicts()
+        new = read(us, "transit/keys/k")["latest_version"]
+        with self.all.without(us):
+            eu.cli("region", "home", "confman/", "eu", "--force")
+            transit(eu, "keys/k/config", min_decryption_version=new, min_encryption_version=new)
+            transit(eu, "keys/k/trim", min_available_version=new)
+            text = "k", transit(us, "encrypt/k", plaintext=TEXT, key_version=1)["ciphertext"]
+        self.assertFalse(decrypts(us, *text))
+        self.restore_all(us, "confman/transit/")
+        transit(eu, "keys/k/config", min_decryption_version=1)
+        self.assertTrue(decrypts(eu, *text))
 
     def test_a_recreated_user_loses_its_tokens_in_a_region_that_missed_the_deletion(self):
         eu, us = self.eu, self.us

@@ -4,6 +4,7 @@
 #include "core/secret/keyring.h"
 #include "base/format.h"
 #include "core/region/state_int.h"
+#include "wire/json/json.h"
 
 static void keep(struct region_state *s, struct keyring_entry e, const struct region_entry *won)
 {
@@ -83,6 +84,27 @@ bool keyring_saves_archive_entry(const struct region_state *s, const struct regi
            keyring_is_transit_archive_entry(e->key);
 }
 
+int64_t region_transit_min_available_version(struct span value, struct arena *arena)
+{
+    struct secret_keys keys;
+    char why[JSONR_WHY_MAX];
+    json_t *settings;
+    if (secret_keys_read(value, arena, &keys) != ERR_OK || !keys.settings.len ||
+        jsonr_read(keys.settings, &settings, why) != ERR_OK)
+        return 0;
+    int64_t version = jsonr_get_integer(settings, "min_available_version");
+    json_decref(settings);
+    return version;
+}
+
+/* A trim also destroys archived versions, so it may leave all versions in the key ring itself. */
+static bool destroys_versions(struct region_state *s, struct span before, struct span after)
+{
+    return keyring_update_drops_versions(before, after, &s->out) ||
+           (s->rejoin_rules && region_transit_min_available_version(after, &s->out) >
+                                   region_transit_min_available_version(before, &s->out));
+}
+
 /* If `incoming` destroys versions of a transit key during a possible split brain, saves the old key
  * as a conflict. The other home region may have encrypted data with those versions. We cannot tell,
  * because encryption requests are not replicated. The same holds for the key's archived versions:
@@ -99,6 +121,6 @@ void keyring_back_up_before_key_deletion(struct region_state *s, const struct re
     if (s->failover_rules && local->space == REGION_KEY && local->there == THERE_VALUE &&
         !local->fate && keyring_is_transit_key(local->key) &&
         region_write_may_be_split_brain(s, local) &&
-        keyring_update_drops_versions(local->value, incoming->value, &s->out))
+        destroys_versions(s, local->value, incoming->value))
         conflict_add(s, AUTH_GROUP, local, incoming, "revoked");
 }

@@ -341,6 +341,8 @@ bool region_conflict_is_for_deleted_secret(const struct region_state *s,
 /* True if restoring the conflict could bring back a credential, permission, secret or transit key
  * that was revoked or destroyed. */
 bool region_conflict_restore_may_undo_revocation(const struct region_conflict *c);
+/* Returns the setting min_available_version of a stored transit key, or 0 if it has none. */
+int64_t region_transit_min_available_version(struct span value, struct arena *arena);
 
 /* True for the key of a revoked token or mesh certificate (denylist.c). */
 bool region_is_denylist_key(struct span key);

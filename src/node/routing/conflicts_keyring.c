@@ -19,24 +19,13 @@ static bool is_of_revoked_key(const struct region_conflict *c)
            (span_is(c->why, "revoked") || (c->won.deleted && c->won.number));
 }
 
-static int64_t min_available_version(const struct secret_keys *keys)
-{
-    char why[JSONR_WHY_MAX];
-    json_t *settings;
-    if (!keys->settings.len || jsonr_read(keys->settings, &settings, why) != ERR_OK)
-        return 0;
-    int64_t version = jsonr_get_integer(settings, "min_available_version");
-    json_decref(settings);
-    return version;
-}
-
 static bool was_trimmed(struct call *call, const struct region_conflict *c, struct span current)
 {
-    struct secret_keys lost, now;
+    struct secret_keys lost;
+    int64_t first = region_transit_min_available_version(current, &call->arena);
     return keyring_is_transit_key(c->key) &&
            secret_keys_read(c->value, &call->arena, &lost) == ERR_OK &&
-           secret_keys_read(current, &call->arena, &now) == ERR_OK &&
-           lost.items[0].number < min_available_version(&now);
+           lost.items[0].number < first;
 }
 
 static struct keyring_loss loss_of(struct call *call, const struct region_conflict *c)
@@ -64,18 +53,18 @@ struct span conflict_keep_versions_available(struct call *call, const struct reg
                                              struct span value)
 {
     const struct kv_version *stored = kv_get(call->node->machine.kv, c->key, 0);
-    struct secret_keys restored, now;
+    struct secret_keys restored;
     char why[JSONR_WHY_MAX];
     json_t *settings;
     struct buf b;
-    if (!stored || !keyring_is_transit_key(c->key) ||
+    if (!stored || !keyring_is_transit_key(c->key))
+        return value;
+    int64_t first = region_transit_min_available_version(kv_value(stored), &call->arena);
+    if (region_transit_min_available_version(value, &call->arena) <= first ||
         secret_keys_read(value, &call->arena, &restored) != ERR_OK ||
-        secret_keys_read(kv_value(stored), &call->arena, &now) != ERR_OK ||
-        now.items[0].number >= min_available_version(&restored) ||
         jsonr_read(restored.settings, &settings, why) != ERR_OK)
         return value;
-    json_object_set_new(settings, "min_available_version",
-                        json_integer(min_available_version(&now)));
+    json_object_set_new(settings, "min_available_version", json_integer(first));
     buf_open(&b, call->arena.alloc);
     jsonr_write(settings, &b);
     json_decref(settings);

@@ -276,9 +276,8 @@ void conflicts_handle_request(struct call *call);
 struct txn;
 /* Returns the conflict's store key. For a transit key's archive entry, returns that of the key. */
 struct span conflict_ring_key(const struct region_conflict *c, struct arena *arena);
-/* Returns `value`, the value to restore. If it is a trimmed transit key, its min_available_version
- * could keep the versions of the key that it replaces from ever decrypting again. The result then
- * has the min_available_version of the replaced key. */
+/* Returns `value`, the value to restore. For a transit key, the result keeps the current key's
+ * min_available_version if that is lower, because versions below it can never decrypt again. */
 struct span conflict_keep_versions_available(struct call *call, const struct region_conflict *c,
                                              struct span value);
 /* True if the conflict's store key currently holds a key ring (a set of encryption keys), which
