@@ -30,15 +30,20 @@ static const struct route {
 /* Offset of the first byte after "/v1/". Comparing it rules out most routes quickly. */
 enum { DISPATCH_OFFSET = 4 };
 static struct http_path_pattern forms[REST_ROUTES];
-static uint8_t dispatch_bytes[REST_ROUTES];
+/* For each value of that byte, a linked list of its routes. REST_ROUTES ends a list. */
+static uint16_t first_route[UINT8_MAX + 1], next_route[REST_ROUTES];
 
 /* Runs once before main. The table is read-only afterwards. */
 __attribute__((constructor)) static void init_forms(void)
 {
-    for (size_t i = 0; i < REST_ROUTES; i++) {
+    for (size_t byte = 0; byte <= UINT8_MAX; byte++)
+        first_route[byte] = REST_ROUTES;
+    for (uint16_t i = REST_ROUTES; i-- > 0;) {
         forms[i] = http_path_pattern_parse(routes[i].path);
         CHECK(forms[i].before.len > DISPATCH_OFFSET);
-        dispatch_bytes[i] = forms[i].before.data[DISPATCH_OFFSET];
+        uint16_t *first = &first_route[forms[i].before.data[DISPATCH_OFFSET]];
+        next_route[i] = *first;
+        *first = i;
     }
 }
 
@@ -56,10 +61,8 @@ static int route_of(struct span path, struct span *part)
     int found = -1;
     if (path.len <= DISPATCH_OFFSET)
         return found;
-    const uint8_t *at = dispatch_bytes, *end = dispatch_bytes + REST_ROUTES;
-    for (; (at = memchr(at, path.data[DISPATCH_OFFSET], (size_t)(end - at))) != NULL; at++) {
+    for (int i = first_route[path.data[DISPATCH_OFFSET]]; i < REST_ROUTES; i = next_route[i]) {
         struct span rest;
-        int i = (int)(at - dispatch_bytes);
         if (!http_path_pattern_match(&forms[i], path, &rest) ||
             (found >= 0 && rest.len >= part->len))
             continue;

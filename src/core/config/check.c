@@ -872,8 +872,8 @@ static void validator_open(struct validator *c, const struct kv *kv, const struc
     c->steps = 0;
     arena_open(scratch, c->arena->alloc);
     arena_open(&c->kept, c->arena->alloc);
-    c->schemas = config_rule_count(kv, KEYS_SCHEMA, scratch) > 0;
-    c->guards = config_rule_count(kv, KEYS_GUARD, scratch) > 0;
+    c->schemas = kv_has_keys(kv, keys_prefix(KEYS_SCHEMA), keys_prefix_end(KEYS_SCHEMA));
+    c->guards = kv_has_keys(kv, keys_prefix(KEYS_GUARD), keys_prefix_end(KEYS_GUARD));
 }
 
 static void validator_close(struct validator *c)

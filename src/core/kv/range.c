@@ -279,3 +279,10 @@ int64_t kv_count(const struct kv *kv, struct span key, struct span range_end)
 {
     return (int64_t)(kv_keys_rank(&kv->keys, range_end) - kv_keys_rank(&kv->keys, key));
 }
+
+bool kv_has_keys(const struct kv *kv, struct span key, struct span range_end)
+{
+    struct kv_walk w = kv_keys_from(&kv->keys, key, true);
+    const struct kv_key *first = kv_walk_key(&w);
+    return first && span_compare(key_span(first), range_end) < 0;
+}
