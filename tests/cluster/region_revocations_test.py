@@ -13,6 +13,7 @@ from lib.regions import PATIENCE, Federation, eventually, request
 pytestmark = pytest.mark.check
 
 BUILT_IN = "token", "approle", "userpass"
+ARCHIVE_CONFLICTS = "conflicts?region=*&prefix=confman/keyring/transit/"
 
 
 def write(region, path, method="POST", **body):
@@ -23,6 +24,23 @@ def write(region, path, method="POST", **body):
 
 def losses(region):
     return [a["text"] for a in region.get("regions")["alarms"] if a["kind"] == "lost"]
+
+
+def tombstones(region):
+    return region.get("regions")["tombstones"]
+
+
+def await_published(federation):
+    """Waits until the regions have exchanged their new archive entries and deletion markers."""
+    federation.settle()
+    for r in federation.regions:
+        eventually(lambda: not r.count("confman/keyring-new/"))
+    federation.settle()
+
+
+def rejoin(region):
+    eventually(lambda: any(a["kind"] == "removed" for a in region.get("regions")["alarms"]))
+    region.cli("region", "rejoin")
 
 
 def read(region, path):
@@ -150,14 +168,6 @@ class Revocations(Readable):
     def test_after_an_expulsion(self):
         self.two_homes(expel=True)
 
-    def await_published_archive(self):
-        """Waits until the regions have exchanged their new archive entries and deletion markers."""
-        self.all.settle()
-        for r in self.eu, self.us:
-            eventually(lambda: "confman/keyring-new/" not in r.cli(
-                "get", "confman/keyring", "--prefix", "--keys-only"))
-        self.all.settle()
-
     def archive_a_version(self, mounts):
         """Rotates the key "k" of each mount in both homes. Returns the old home's ciphertexts."""
         eu, us = self.eu, self.us
@@ -175,7 +185,7 @@ class Revocations(Readable):
                      for m in mounts}
         for r in eu, us:
             eventually(lambda: readable(r, texts) == list(mounts))
-        self.await_published_archive()
+        await_published(self.all)
         return texts
 
     def destroy_archived_versions(self, by_old_home, expel=False):
@@ -189,7 +199,7 @@ class Revocations(Readable):
             if expel:
                 self.expel(us, eu)
         # A region that rejoins replicates its discarded deletion markers again.
-        self.await_published_archive()
+        await_published(self.all)
         write(eu, "sys/mounts/disabled", type="transit")
         for prefix in "confman/transit/", "confman/keyring/transit/":
             for c in eu.get("conflicts?region=*&prefix=" + prefix)["items"]:
@@ -223,8 +233,7 @@ class Revocations(Readable):
 
     def rejoin(self, region):
         self.all.proxy.tell("heal")
-        eventually(lambda: any(a["kind"] == "removed" for a in region.get("regions")["alarms"]))
-        region.cli("region", "rejoin")
+        rejoin(region)
 
     def restore_all(self, region, prefix):
         """Restores the values in the region's conflicts, oldest first."""
@@ -238,7 +247,7 @@ class Revocations(Readable):
         for r in self.eu, self.us:
             for c in r.get("conflicts?prefix=confman/transit/")["items"]:
                 r.ask("DELETE", "conflicts/" + c["id"])
-        self.await_published_archive()
+        await_published(self.all)
 
     def delete_in_expelled_home(self, mounts, before=lambda mount: None):
         """Leaves the archived versions of each key "k" stored, and hidden by a deletion marker."""
@@ -249,7 +258,7 @@ class Revocations(Readable):
                 before(mount)
                 write(us, mount + "/keys/k", "DELETE")
             self.expel(us, eu)
-        self.await_published_archive()
+        await_published(self.all)
 
     def test_a_restored_key_does_not_revive_another_key_of_its_name(self):
         eu, us = self.eu, self.us
@@ -263,7 +272,7 @@ class Revocations(Readable):
             us.cli("region", "home", "confman/", "us", "--force")
             write(eu, "m/keys/k", "DELETE")
             self.expel(eu, us)
-        self.await_published_archive()
+        await_published(self.all)
         self.restore_all(us, "confman/transit/")
         for r in eu, us:
             self.assertEqual((readable(r, first), readable(r, second)), ([], ["m"]))
@@ -326,11 +335,76 @@ class Revocations(Readable):
             transit(eu, "keys/k/rotate")
             texts.append(encrypt(eu, "k"))
             self.rejoin(eu)
-        self.await_published_archive()
+        await_published(self.all)
         self.assertEqual([t for t in texts if decrypts(us, *t)], [])
         texts.append(encrypt(us, "k"))
         self.restore_key("k")
         self.expect_readable((eu, us), [], texts)
+
+    def test_a_deleted_key_needs_force_to_return_after_its_tombstone_is_gone(self):
+        eu, us = self.eu, self.us
+        for old, new in (eu, us), (us, eu):
+            with self.all.without(old):
+                new.cli("region", "home", "confman/", new.name, "--force")
+        create_key(eu, "k")
+        self.take_image()
+        write(eu, "transit/keys/k", "DELETE")
+        self.all.settle()
+        eventually(lambda: not tombstones(us))
+        with self.all.without(eu):
+            self.start_from_image()
+            transit(eu, "keys/k/rotate")
+            text = encrypt(eu, "k")
+        [conflict] = eventually(lambda: [
+            c for c in eu.get("conflicts?prefix=confman/transit/")["items"] if "won" not in c])
+        await_published(self.all)
+        eu.cli("region", "restore", conflict["id"], status=1)
+        create_key(eu, "k")
+        transit(eu, "keys/k/config", min_decryption_version=1)
+        self.assertFalse(decrypts(eu, *text))
+        self.restore_all(eu, "confman/transit/")
+        self.expect_readable((eu, us), [], [text])
+
+    def test_an_ordinary_deletion_saves_no_archived_versions(self):
+        eu, us = self.eu, self.us
+        self.archive_a_version(["m"])
+        # A tombstone is dropped once eu knows that us has all earlier records, including the move.
+        create_key(us, "other")
+        write(us, "transit/keys/other", "DELETE")
+        self.all.settle()
+        eventually(lambda: not tombstones(eu))
+        write(us, "m/keys/k", "DELETE")
+        self.all.settle()
+        self.assertEqual(us.get(ARCHIVE_CONFLICTS)["items"], [])
+
+    def write_late(self, prefix, expel):
+        """Hides an archived version by writing the entry below `prefix` after its counterpart."""
+        eu, us = self.eu, self.us
+        texts = self.archive_a_version(["m"])
+        self.delete_in_expelled_home(["m"])
+        write(eu, "m/keys/k")
+        write(eu, "m/keys/k/config", min_decryption_version=1)
+        with contextlib.closing(eu.door.api()) as api:
+            [entry] = api.Range(pb.RangeRequest(key=prefix, range_end=prefix + b"\xff")).kvs
+            api.DeleteRange(pb.DeleteRangeRequest(key=entry.key))
+            self.all.settle()
+            for r in eu, us:
+                for c in r.get("conflicts")["items"]:
+                    r.ask("DELETE", "conflicts/" + c["id"])
+            await_published(self.all)
+            with self.all.without(us):
+                api.Put(pb.PutRequest(key=entry.key, value=entry.value))
+                if expel:
+                    self.expel(us, eu)
+        self.assertEqual(readable(eu, texts), [])
+        self.restore_all(us, "confman/keyring/transit/")
+        self.assertEqual([readable(r, texts) for r in (eu, us)], [["m"]] * 2)
+
+    def test_an_archive_entry_that_arrives_after_its_marker_leaves_a_conflict(self):
+        self.write_late(b"confman/keyring/transit/", expel=False)
+
+    def test_a_marker_that_arrives_by_anti_entropy_leaves_a_conflict(self):
+        self.write_late(b"confman/keyring/deleted/", expel=True)
 
     def test_trimming_only_archived_versions_leaves_a_conflict(self):
         eu, us = self.eu, self.us
@@ -425,3 +499,50 @@ class Revocations(Readable):
         # An alarm from 1970 has not expired.
         eu.cli("put", "confman/failover/lost/eu/2", "\x02\x02\x02euLong ago")
         self.assertIn("Long ago", eventually(lambda: losses(eu))[0])
+
+
+def test_a_late_marker_from_an_expelled_region_leaves_a_conflict():
+    """eu deletes a key, us rotates it, and ap disables its mount and reuses its name."""
+    with Federation(eu=1, us=1, ap=1) as federation:
+        eu, us, ap = federation.join()
+        write(eu, "sys/mounts/m", type="transit")
+        write(eu, "m/keys/k")
+        write(eu, "m/keys/k/config", deletion_allowed=True)
+        federation.settle()
+        # Only a region that knows of a forced move writes deletion markers.
+        with federation.without(eu):
+            us.cli("region", "home", "confman/", "us", "--force")
+        texts = dict(m=write(eu, "m/encrypt/k", plaintext=TEXT).json["data"]["ciphertext"])
+
+        def isolate(region, *others):
+            for other in others:
+                federation.proxy.tell("cut", region.door.number, other.door.number)
+                federation.proxy.tell("cut", other.door.number, region.door.number)
+
+        isolate(eu, us, ap)
+        eu.cli("region", "home", "confman/", "eu", "--force")
+        ap.cli("region", "remove", "eu", "--force")
+        isolate(us, ap)
+        ap.cli("region", "home", "confman/", "ap", "--force")
+        ap.cli("region", "remove", "us", "--force")
+        write(eu, "m/keys/k", "DELETE")
+        write(us, "m/keys/k/rotate")
+        write(ap, "sys/mounts/m", "DELETE")
+        write(ap, "sys/mounts/m", type="transit")
+        write(ap, "m/keys/k")
+        federation.proxy.tell("heal")
+        isolate(eu, us, ap)
+        rejoin(us)
+        eventually(lambda: ap.count("confman/keyring/transit/"))
+        federation.proxy.tell("heal")
+        rejoin(eu)
+        await_published(federation)
+
+        write(ap, "m/keys/k")
+        write(ap, "m/keys/k/config", min_decryption_version=1)
+        assert readable(ap, texts) == []
+        [conflict] = ap.get("conflicts?prefix=confman/keyring/transit/")["items"]
+        ap.cli("region", "restore", conflict["id"], status=1)
+        ap.cli("region", "restore", conflict["id"], "--force")
+        federation.settle()
+        assert [readable(r, texts) for r in (eu, us, ap)] == [["m"]] * 3

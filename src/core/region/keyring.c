@@ -16,19 +16,28 @@ static void keep(struct region_state *s, struct keyring_entry e, const struct re
     CHECK(err == ERR_OK);
 }
 
-struct marker_search {
+struct entry_list {
+    struct region_state *state;
     struct span prefix;
-    struct secret_keys keys;
-    bool found;
+    VEC(struct region_entry) entries;
 };
 
-static bool visit_marker(void *context, struct span key, const struct kv_version *v)
+static bool collect_entry(void *context, struct span key, const struct kv_version *v)
 {
-    struct marker_search *x = context;
-    if (!span_starts(key, x->prefix))
+    struct entry_list *list = context;
+    if (!span_starts(key, list->prefix))
         return false;
-    x->found = v && keyring_marker_lists_any(kv_value(v), &x->keys);
-    return !x->found;
+    if (v)
+        VEC_PUSH(&list->entries, list->state->alloc, region_entry_from_kv_version(list->state, v));
+    return true;
+}
+
+/* Returns the entries whose keys start with `prefix`. The caller must close the vector. */
+static struct entry_list entries_below(struct region_state *s, struct span prefix)
+{
+    struct entry_list list = { .state = s, .prefix = prefix };
+    kv_scan(s->kv, prefix, 0, collect_entry, &list);
+    return list;
 }
 
 /* True if archiving the transit key versions in `value` does not keep them all usable, because a
@@ -36,11 +45,58 @@ static bool visit_marker(void *context, struct span key, const struct kv_version
  * created afterwards: its record is older, and anti-entropy copies keys in ascending order. */
 static bool has_deleted_version(struct region_state *s, struct span ring_key, struct span value)
 {
-    struct marker_search x = { .prefix =
-                                   keyring_archive_key_prefix(KEYRING_DELETED, ring_key, &s->out) };
-    if (s->rejoin_rules && secret_keys_read(value, &s->out, &x.keys) == ERR_OK)
-        kv_scan(s->kv, x.prefix, 0, visit_marker, &x);
-    return x.found;
+    struct secret_keys keys;
+    bool found = false;
+    if (!s->rejoin_rules || secret_keys_read(value, &s->out, &keys) != ERR_OK)
+        return false;
+    struct entry_list markers =
+        entries_below(s, keyring_archive_key_prefix(KEYRING_DELETED, ring_key, &s->out));
+    for (size_t i = 0; !found && i < markers.entries.n; i++)
+        found = keyring_marker_lists_any(markers.entries.items[i].value, &keys);
+    VEC_CLOSE(&markers.entries, s->alloc);
+    return found;
+}
+
+static void save_if_hidden(struct region_state *s, const struct region_entry *archived,
+                           const struct region_entry *marker)
+{
+    struct secret_keys keys;
+    if (keyring_is_transit_archive_entry(archived->key) &&
+        secret_keys_read(archived->value, &s->out, &keys) == ERR_OK &&
+        keyring_marker_lists_any(marker->value, &keys))
+        conflict_add(s, AUTH_GROUP, archived, marker, "revoked");
+}
+
+/* A marker's key is KEYRING_DELETED, the name of the transit key, two slashes and a hash. */
+void keyring_save_hidden_versions(struct region_state *s, struct span key)
+{
+    enum { HASH_DIGITS = 16 };
+    const size_t skip = strlen(KEYRING_DELETED);
+    bool is_marker = span_starts(key, SPAN(KEYRING_DELETED)) && key.len > skip + HASH_DIGITS;
+    if (!s->rejoin_rules || !(is_marker || keyring_is_transit_archive_entry(key)))
+        return;
+    struct region_entry e = region_entry_find(s, REGION_KEY, key);
+    struct span prefix =
+        is_marker ? ARENA_JOIN(&s->out, SPAN(KEYRING_KEPT),
+                               span_of(key.data + skip, key.len - skip - HASH_DIGITS))
+                  : keyring_archive_key_prefix(KEYRING_DELETED,
+                                               keyring_transit_key_of_archive_entry(key, &s->out),
+                                               &s->out);
+    struct entry_list others = entries_below(s, prefix);
+    for (size_t i = 0; i < others.entries.n; i++) {
+        const struct region_entry *other = &others.entries.items[i];
+        save_if_hidden(s, is_marker ? other : &e, is_marker ? &e : other);
+    }
+    VEC_CLOSE(&others.entries, s->alloc);
+}
+
+void keyring_save_versions_hidden_by_merge(struct region_state *s)
+{
+    struct entry_list all = entries_below(s, SPAN(KEYRING_KEPT));
+    for (size_t i = 0; i < all.entries.n; i++)
+        if (!entry_is_in_vector(&all.entries.items[i], &s->groups[AUTH_GROUP].applied))
+            keyring_save_hidden_versions(s, all.entries.items[i].key);
+    VEC_CLOSE(&all.entries, s->alloc);
 }
 
 bool keyring_archive_keys_lost_in_conflict(struct region_state *s, const struct region_entry *loser,
@@ -68,8 +124,7 @@ bool keyring_archive_keys_lost_in_conflict(struct region_state *s, const struct 
     struct keyring_loss loss = keyring_find_keys_lost_in_conflict(
         loser->key, loser->value, winner->there == THERE_VALUE ? winner->value : SPAN_NONE,
         winner->there == THERE_DELETED, &s->out);
-    if (winner->there == THERE_VALUE && keyring_is_transit_key(loser->key) &&
-        has_deleted_version(s, loser->key, loss.keep.value)) {
+    if (keyring_is_transit_key(loser->key) && has_deleted_version(s, loser->key, loss.keep.value)) {
         conflict_add(s, AUTH_GROUP, loser, winner, "revoked");
         return true;
     }

@@ -146,6 +146,8 @@ enum err anti_entropy_finish_merge(struct region_state *s, const struct region_c
         !replication_positions_decode(buf_all(&g->heads), arena, &heads) ||
         !heads_acceptable(s, c->group, &heads))
         return ERR_REGION_PENDING;
+    if (c->group == AUTH_GROUP)
+        keyring_save_versions_hidden_by_merge(s);
     for (const struct head *h = heads.items; h < heads.items + heads.n; h++) {
         struct writer_state *row = region_find_writer_state(s, c->group, h->origin);
         if (!row || h->applied.number < region_vector_get(&g->applied, h->origin))

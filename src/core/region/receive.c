@@ -201,7 +201,11 @@ enum err region_apply_remote_record(struct region_state *s, const struct region_
     region_advance_applied_position(s, c->group, c->origin, &r, c->bytes);
     for (size_t i = 0; i < r.n_ops; i++)
         receive_op(s, c, &r, &r.ops[i]);
-    if (c->group == AUTH_GROUP)
-        revocation_on_remote_record(s, c->origin, &r);
+    if (c->group != AUTH_GROUP)
+        return ERR_OK;
+    revocation_on_remote_record(s, c->origin, &r);
+    for (size_t i = 0; i < r.n_ops; i++)
+        if (r.ops[i].kind == REGION_OP_PUT)
+            keyring_save_hidden_versions(s, r.ops[i].put.key);
     return ERR_OK;
 }

@@ -88,9 +88,9 @@ void region_enable_restamp_cancellation(struct region_state *s, bool enabled);
 void region_enable_key_archive_conflicts(struct region_state *s, bool enabled);
 
 /* Enables the rules of cluster version 25, for a region that returns after a forced move. A transit
- * key is also saved as a conflict if it was deleted and created again, or if only its archived
- * versions were trimmed (keyring.c). A repeated revocation is not mistaken for the earlier one
- * (entry.c). Call before each region command. */
+ * key is also saved as a conflict if it was deleted meanwhile, or if only its archived versions
+ * were trimmed. So are archived versions that a deletion marker hides (keyring.c). A repeated
+ * revocation is not mistaken for the earlier one (entry.c). Call before each region command. */
 void region_enable_rejoin_rules(struct region_state *s, bool enabled);
 
 /* Returns the name of the user that the last command deleted through anti-entropy, or an empty

@@ -379,6 +379,14 @@ void conflict_store_from_remote(struct region_state *s, const struct region_entr
  * lost, so that no conflict needs to be stored. */
 bool keyring_archive_keys_lost_in_conflict(struct region_state *s, const struct region_entry *loser,
                                            const struct region_entry *winner);
+/* Saves an archive entry of a transit key as a conflict if a deletion marker hides some of its
+ * versions. `key` is that of an archive entry or marker that another region wrote; other keys are
+ * ignored. Call this after applying the whole record, because an ordinary deletion writes the
+ * marker and removes the archive entries together, and must leave no conflict. */
+void keyring_save_hidden_versions(struct region_state *s, struct span key);
+/* Does the same for all entries that anti-entropy has copied. Call this when the comparison ends,
+ * before the version vector advances. */
+void keyring_save_versions_hidden_by_merge(struct region_state *s);
 /* True if `e` holds archived versions of a transit key, which must be saved in a conflict if a
  * concurrent deletion removes them. */
 bool keyring_saves_archive_entry(const struct region_state *s, const struct region_entry *e);
