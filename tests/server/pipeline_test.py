@@ -117,6 +117,19 @@ class AuditTest(DiscoveryTest):
                              ["rest config_not_found", "grpc config_not_found", "gateway ok",
                               "gateway ok"])
 
+    def test_a_retried_raw_write_has_one_line(self) -> None:
+        """Under such a guard, concurrent raw writes of references conflict with each other."""
+        self.must("PUT", "/v1/config/host", {"value": "db"})
+        self.must("PUT", "/v1/guards/guarded/", {"refuse_raw": True})
+        keys = [b64(f"confman/config/default/raw/{i}") for i in range(100)]
+        sent = [self.send("POST", "/v3/kv/put", {"key": key, "value": b64("${host}")})
+                for key in keys]
+        self.assertEqual({request.result()[0] for request in sent}, {200})
+        self.refusals()
+        with open(self.log) as f:
+            self.assertEqual([json.loads(line)["result"] for line in f if "/raw/" in line],
+                             ["ok"] * len(keys))
+
     def test_denied_renewals_have_a_line(self) -> None:
         self.enable_auth()
         ann = self.add_reader("ann")

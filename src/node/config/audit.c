@@ -21,6 +21,7 @@ struct audit_note {
     bool nobody;         /* the caller is anonymous */
     bool is_public;      /* the request can succeed without any permission */
     bool is_attempt;     /* if a compare fails, the call retries the write or logs its refusal */
+    bool is_fenced;      /* a raw write that the call retries if its guard check is outdated */
 };
 
 /* ---- lines ---- */
@@ -449,11 +450,20 @@ static void log_auth_change(struct node *n, const struct audit_note *update,
     audit_end(n, note, ERR_OK, reply, NULL);
 }
 
+/* True if the proposal lost a race and changed nothing. The call's retry or refusal is logged
+ * instead. */
+static bool is_lost_attempt(const struct audit_note *note, const struct reply *reply,
+                            const struct machine_done *done)
+{
+    if (reply->err != ERR_OK)
+        return note->is_fenced && reply->err == ERR_PRECONDITION;
+    return note->is_attempt && !reply->txn.succeeded && !done->n_changes;
+}
+
 static void on_outcome(struct node *n, struct proposal_observer *note, enum err e,
                        const struct reply *reply, const struct machine_done *done)
 {
-    if (((struct audit_note *)note)->is_attempt && reply && reply->err == ERR_OK &&
-        !reply->txn.succeeded && !done->n_changes) {
+    if (reply && is_lost_attempt((struct audit_note *)note, reply, done)) {
         note_close(n, (struct audit_note *)note);
         return;
     }
@@ -473,6 +483,7 @@ struct proposal_observer *audit_begin_write_record(struct call *call, const stru
         buf_text(&note->text, ",\"override\":true");
     /* In etcd's API, a transaction whose compare fails is a success. */
     note->is_attempt = r->type == REQUEST_TXN && !r->goal && (call->rest || !r->plain);
+    note->is_fenced = r->fence != NULL;
     note->note.end = on_outcome;
     return &note->note;
 }
