@@ -175,6 +175,19 @@ def test_a_batch_starts_despite_steady_writers(cluster: Cluster) -> None:
             assert import_at(slow, "prefix=plain/", file, 70000).read().status == 200
 
 
+def test_ordinary_writes_below_the_prefix_do_not_outdate_an_import(cluster: Cluster) -> None:
+    """A write of a reference puts the fence key, as an import does."""
+    def write(member: Member) -> None:
+        put(member.port, "config/busy/url", {"value": "${host}/%d" % next(serial)})
+
+    slow = cluster.followers()[0]
+    cluster.delay([slow.number], 15)
+    with writing(write, cluster.leader()):
+        for count in 5, 200:
+            file = {f"file{i}": str(count) for i in range(count)}
+            assert import_at(slow, "prefix=busy/", file, 70000).read().status == 200
+
+
 def test_many_registrations_of_one_instance_commit(cluster: Cluster) -> None:
     """Together they take longer than a member waits for a quorum."""
     slow = cluster.followers()[0]

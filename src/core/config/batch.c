@@ -164,8 +164,8 @@ static bool revision_changes_prefixes(const struct kv *kv, int64_t revision,
     return false;
 }
 
-/* An import or rollback in one transaction is recognized by its put of the fence key. Most ordinary
- * writes do not put that key, so a steady writer does not keep a large import from finishing. */
+/* An import or rollback in one transaction is recognized by its put of the fence key. Ordinary
+ * writes are ignored, because a steady writer would keep a large import from finishing. */
 bool batch_plan_is_outdated(const struct change_set *c, const struct kv *kv, int64_t revision,
                             struct arena *arena)
 {
@@ -180,7 +180,8 @@ bool batch_plan_is_outdated(const struct change_set *c, const struct kv *kv, int
     if (cursor.revision <= kv_compact_revision(kv))
         return true;
     while (kv_history_key(kv, keys_prefix(KEYS_FENCE), &cursor, &put, 1))
-        if (revision_changes_prefixes(kv, put.now->mod_revision, c->n_scopes ? c->scopes : &scope,
+        if (put.now->type == FENCE_IMPORT_TYPE &&
+            revision_changes_prefixes(kv, put.now->mod_revision, c->n_scopes ? c->scopes : &scope,
                                       c->n_scopes ? c->n_scopes : 1))
             return true;
     return false;

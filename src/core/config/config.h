@@ -616,7 +616,7 @@ bool batch_plan_is_outdated(const struct change_set *c, const struct kv *kv, int
                             struct arena *arena);
 /* Makes the transaction fail if "confman/fence" is put before it is applied (see fence.c). */
 void fence_add_compare(const struct kv *kv, struct kv_txn *txn, struct arena *arena);
-/* Appends a put of "confman/fence" to the transaction. */
+/* Appends the put of "confman/fence" that marks an import, rollback or undo. */
 void fence_add_put(struct kv_txn *txn, struct arena *arena);
 /* Returns the number of changes still to be written. */
 int64_t batch_changes_remaining(const struct kv *kv, int64_t id, struct arena *arena);

@@ -41,6 +41,10 @@ struct kv_compare config_build_prefix_unchanged_compare(const struct kv *kv,
  * Compares for referenced keys are not included. */
 enum { CONFIG_RULE_COMPARES = 2 };
 
+/* The value type with which an import, rollback or undo puts the empty key "confman/fence". Other
+ * writes put the key as KV_BYTES, so its history shows which revisions were such requests. */
+#define FENCE_IMPORT_TYPE KV_STRING
+
 /* Iterates over the names of the schemas or guards that can apply to a config key: the key itself,
  * then each prefix that ends with a slash, longest first, and finally the empty name.
  * config_rule_iterator_next returns false at the end. */

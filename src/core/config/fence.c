@@ -93,13 +93,19 @@ void fence_add_compare(const struct kv *kv, struct kv_txn *txn, struct arena *ar
     txn->compares = all;
 }
 
-void fence_add_put(struct kv_txn *txn, struct arena *arena)
+static void append_put(struct kv_txn *txn, enum kv_type type, struct arena *arena)
 {
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, txn->n_success + 1);
     memcpy(ops, txn->success, txn->n_success * sizeof(*ops));
     ops[txn->n_success++] =
-        (struct kv_op){ .type = KV_OP_PUT, .put = { .key = keys_prefix(KEYS_FENCE) } };
+        (struct kv_op){ .type = KV_OP_PUT,
+                        .put = { .key = keys_prefix(KEYS_FENCE), .type = (uint8_t)type } };
     txn->success = ops;
+}
+
+void fence_add_put(struct kv_txn *txn, struct arena *arena)
+{
+    append_put(txn, FENCE_IMPORT_TYPE, arena);
 }
 
 static size_t add_compares(const struct impact *m, struct kv_compare *out, size_t room,
@@ -114,7 +120,7 @@ size_t impact_build_txn_compares(const struct impact *m, struct kv_txn *txn, str
                                  size_t capacity, struct arena *arena)
 {
     if (m->structural)
-        fence_add_put(txn, arena);
+        append_put(txn, KV_BYTES, arena);
     return add_compares(m, out, capacity, arena);
 }
 

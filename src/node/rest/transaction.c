@@ -55,8 +55,11 @@ static void validate_and_commit(struct call_request *request)
         fence_add_compare(call->node->machine.kv, &r->txn, &call->arena);
     if (!call_validate_write(call))
         return;
-    if (fenced && !machine_puts_fence(r))
+    if (fenced) {
+        /* Replace the put that validation may have added, which does not mark an import. */
+        r->txn.n_success -= machine_puts_fence(r);
         fence_add_put(&r->txn, &call->arena);
+    }
     call_commit(request, r);
 }
 
