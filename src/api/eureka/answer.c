@@ -14,6 +14,16 @@ struct vip_owner {
     struct vip_owner *next;
 };
 
+/* An instance in a struct eureka_remainder. */
+struct eureka_listed_instance {
+    struct eureka_instance_copy copy;
+    /* The permitted plain and secure VIP addresses, or NULL to keep those of the record. */
+    const struct span *vips;
+    bool deleted;
+    bool begins_app; /* true for the first instance of an application element */
+    struct eureka_listed_instance *next;
+};
+
 struct response_writer {
     const struct eureka_call *call;
     const struct eureka_view *view;
@@ -26,6 +36,8 @@ struct response_writer {
     size_t counts[EUREKA_STATUSES];
     bool open; /* an application element is open */
     bool owners_found;
+    /* NULL unless the rest of the list is being copied instead of written. */
+    struct eureka_remainder *remainder;
     /* Maps the hash of a VIP address to a list of struct vip_owner. Filled on first use. */
     struct map owners;
 };
@@ -303,18 +315,27 @@ static bool is_foreign_vip(struct response_writer *t, const struct catalog_insta
     return false;
 }
 
+/* An instance that was registered before authentication was enabled keeps all its VIP addresses,
+ * because there is no user whose permissions could be checked. */
+static bool needs_vip_check(const struct response_writer *t, const struct catalog_instance *i)
+{
+    return t->view->may_join && kv_author(t->view->kv, i->record).len;
+}
+
+static bool is_lookup_by_vip(const struct eureka_call *c)
+{
+    return c->op == EUREKA_VIP || c->op == EUREKA_SVIP;
+}
+
 /* Returns `list`, an instance's VIP addresses, without those that belong to another service. A
  * check at registration is not enough, because the other service may be registered later. The list
- * of all applications is filtered too, because Java clients resolve VIP addresses from it.
- *
- * An instance that was registered before authentication was enabled keeps all its addresses,
- * because there is no user whose permissions could be checked. */
+ * of all applications is filtered too, because Java clients resolve VIP addresses from it. */
 static struct span without_foreign_vips(struct response_writer *t, const struct catalog_instance *i,
                                         struct span list)
 {
     bool removed = false;
     struct buf kept;
-    if (!t->view->may_join || !kv_author(t->view->kv, i->record).len)
+    if (!needs_vip_check(t, i))
         return list;
     buf_open(&kept, t->scratch.alloc);
     for (struct span rest = list, vip; eureka_next_vip(&rest, &vip);) {
@@ -336,7 +357,7 @@ static bool read_info(struct response_writer *t, const struct catalog_instance *
                       struct eureka_info *out)
 {
     const struct eureka_call *c = t->call;
-    bool by_vip = c->op == EUREKA_VIP || c->op == EUREKA_SVIP;
+    bool by_vip = is_lookup_by_vip(c);
     struct span *plain = &out->texts[EUREKA_VIP_NAME], *secure = &out->texts[EUREKA_SVIP_NAME];
     if (by_vip && !eureka_instance_might_have_vip(i, c->id))
         return false;
@@ -364,11 +385,56 @@ static int64_t last_revision(const struct catalog_instance *i)
 
 static bool within_budget(const struct response_writer *t)
 {
-    return !t->view->charge || t->view->charge(t->view->context, t->b->len);
+    size_t copied = t->remainder ? t->remainder->bytes : 0;
+    return !t->view->charge || t->view->charge(t->view->context, t->b->len + copied);
 }
 
-/* Writes an instance if it matches the request. The first instance opens its application
- * element. */
+/* Writes an instance of a list. The first instance opens its application element. */
+static void write_listed(struct response_writer *t, struct eureka_info *info, bool deleted)
+{
+    if (deleted)
+        info->action = "DELETED";
+    if (!t->open && t->call->op != EUREKA_APP)
+        item(t, "application");
+    begin_app(t, info->texts[EUREKA_APP_NAME]);
+    item(t, "instance");
+    write_fields(t, info);
+    object_end(t, "instance");
+}
+
+/* Adds an instance to the remainder. `info` is NULL if the record has not been parsed. */
+static void copy_listed(struct response_writer *t, const struct catalog_instance *i,
+                        const struct eureka_info *info, bool deleted)
+{
+    struct eureka_remainder *r = t->remainder;
+    struct eureka_listed_instance *x = ARENA_NEW(t->arena, struct eureka_listed_instance);
+    *x = (struct eureka_listed_instance){ .deleted = deleted, .begins_app = !t->open };
+    eureka_copy_instance(i, t->arena, &x->copy);
+    r->bytes += sizeof(*x) + x->copy.record.len + x->copy.id.len + x->copy.maintenance_reason.len;
+    if (info) {
+        struct span *vips = ARENA_ARRAY(t->arena, struct span, 2);
+        vips[0] = arena_copy(t->arena, info->texts[EUREKA_VIP_NAME]);
+        vips[1] = arena_copy(t->arena, info->texts[EUREKA_SVIP_NAME]);
+        x->vips = vips;
+        r->bytes += vips[0].len + vips[1].len;
+    }
+    *(r->last ? &r->last->next : &r->first) = x;
+    r->last = x;
+    t->open = true;
+}
+
+/* Changes from writing instances to copying them, if the view allows it and the body is large. */
+static void begin_remainder_if_large(struct response_writer *t)
+{
+    struct eureka_remainder *r = t->view->remainder;
+    if (!r || t->remainder || t->call->op == EUREKA_APP || t->b->len <= r->after_bytes)
+        return;
+    t->remainder = r;
+    r->open = t->open;
+    r->comma = t->w.comma;
+}
+
+/* Writes or copies an instance if it matches the request. */
 static void write_instance(struct response_writer *t, const struct catalog_instance *i,
                            bool deleted)
 {
@@ -381,27 +447,26 @@ static void write_instance(struct response_writer *t, const struct catalog_insta
     bool delta = t->call->op == EUREKA_DELTA;
     if (delta && there && !deleted)
         t->counts[status]++;
-    if (!i->record || there == deleted || (delta && last_revision(i) <= t->view->since) ||
-        !read_info(t, i, &info))
+    if (!i->record || there == deleted || (delta && last_revision(i) <= t->view->since))
+        return;
+    bool parsed = !t->remainder || is_lookup_by_vip(t->call) || needs_vip_check(t, i);
+    if (parsed && !read_info(t, i, &info))
         return;
     if (!delta)
         t->counts[status]++;
-    if (deleted)
-        info.action = "DELETED";
-    if (!t->open && t->call->op != EUREKA_APP)
-        item(t, "application");
-    begin_app(t, info.texts[EUREKA_APP_NAME]);
-    item(t, "instance");
-    write_fields(t, &info);
-    object_end(t, "instance");
+    begin_remainder_if_large(t);
+    if (t->remainder)
+        copy_listed(t, i, parsed ? &info : NULL, deleted);
+    else
+        write_listed(t, &info, deleted);
 }
 
 static void end_app(struct response_writer *t)
 {
-    if (!t->open)
-        return;
-    list_end(t);
-    object_end(t, "application");
+    if (t->open && !t->remainder) {
+        list_end(t);
+        object_end(t, "application");
+    }
     t->open = false;
 }
 
@@ -499,13 +564,21 @@ static bool may_read(const struct response_writer *t, const struct catalog_servi
 static void write_hashcode(struct response_writer *t)
 {
     struct buf b;
-    buf_open(&b, t->arena->alloc);
+    buf_open(&b, t->scratch.alloc);
     for (int i = 0; i < EUREKA_STATUSES; i++)
         if (t->counts[i])
             buf_format(&b, "%s_%zu_", eureka_status_text((enum eureka_status)i), t->counts[i]);
     text(t, "versions__delta", SPAN("1"));
     text(t, "apps__hashcode", buf_all(&b));
     buf_close(&b);
+}
+
+static void end_apps(struct response_writer *t)
+{
+    end_app(t);
+    list_end(t);
+    write_hashcode(t);
+    object_end(t, "applications");
 }
 
 static void write_apps(struct response_writer *t)
@@ -523,9 +596,10 @@ static void write_apps(struct response_writer *t)
             write_service(t, s);
             end_app(t);
         }
-    list_end(t);
-    write_hashcode(t);
-    object_end(t, "applications");
+    if (t->remainder)
+        memcpy(t->remainder->counts, t->counts, sizeof(t->counts));
+    else
+        end_apps(t);
 }
 
 static bool write_app(struct response_writer *t)
@@ -591,9 +665,37 @@ bool eureka_build_read_response(const struct eureka_call *c, const struct eureka
         found = write_single_instance(&t);
     else
         write_apps(&t);
-    if (c->json && found)
+    if (c->json && found && !t.remainder)
         jsonw_object_end(&t.w);
     map_close(&t.owners);
     arena_close(&t.scratch);
     return found;
+}
+
+bool eureka_finish_list(const struct eureka_call *c, const struct eureka_remainder *remainder,
+                        size_t bytes_max, struct buf *body)
+{
+    struct response_writer t = {
+        .call = c, .b = body, .w = { body, remainder->comma }, .open = remainder->open
+    };
+    struct eureka_info info;
+    memcpy(t.counts, remainder->counts, sizeof(t.counts));
+    arena_open(&t.scratch, body->alloc);
+    for (const struct eureka_listed_instance *x = remainder->first; x && body->len <= bytes_max;
+         x = x->next) {
+        arena_reset(&t.scratch);
+        eureka_info_from_copy(&x->copy, &t.scratch, &info);
+        if (x->vips) {
+            info.texts[EUREKA_VIP_NAME] = x->vips[0];
+            info.texts[EUREKA_SVIP_NAME] = x->vips[1];
+        }
+        if (x->begins_app)
+            end_app(&t);
+        write_listed(&t, &info, x->deleted);
+    }
+    end_apps(&t);
+    if (c->json)
+        jsonw_object_end(&t.w);
+    arena_close(&t.scratch);
+    return body->len <= bytes_max;
 }

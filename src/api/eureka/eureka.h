@@ -142,6 +142,18 @@ const struct catalog_instance *eureka_find_instance(const struct catalog *c, str
 
 /* ---- responses ---- */
 
+/* The unwritten part of a large list of applications. It holds copies of the instances and the
+ * counts for apps__hashcode, all from the same state as the written part, so another thread can
+ * finish the list while the catalog changes. */
+struct eureka_remainder {
+    /* Set by the caller. Once the body exceeds this size, instances are copied, not written. */
+    size_t after_bytes;
+    struct eureka_listed_instance *first, *last; /* NULL if the body is complete */
+    size_t bytes;                                /* the approximate size of the copies */
+    size_t counts[EUREKA_STATUSES];
+    bool open, comma; /* the writer's state at the end of the written part */
+};
+
 struct eureka_view {
     const struct catalog *catalog;
     /* For delta requests: the store, from which the records of deleted instances are read. */
@@ -158,6 +170,9 @@ struct eureka_view {
      * incomplete. May be NULL. */
     bool (*charge)(void *context, size_t bytes);
     void *context;
+    /* If not NULL, a list of applications may be left unfinished; see eureka_finish_list. The
+     * copies are allocated in the arena. */
+    struct eureka_remainder *remainder;
 };
 
 /* Takes the next address from a comma-separated list of VIP addresses. */
@@ -176,5 +191,9 @@ bool eureka_service_has_vip(const struct catalog_service *s, struct span vip, st
  * exist. */
 bool eureka_build_read_response(const struct eureka_call *c, const struct eureka_view *view,
                                 struct arena *arena, struct buf *body);
+/* Appends the remainder to the written part of the list, which is in `body`. Reads neither the
+ * store nor the catalog. Returns false, and leaves the list incomplete, if it exceeds bytes_max. */
+bool eureka_finish_list(const struct eureka_call *c, const struct eureka_remainder *remainder,
+                        size_t bytes_max, struct buf *body) MUST_CHECK;
 /* Appends a cache key. Requests with equal keys get the same response from the same state. */
 void eureka_append_cache_key(const struct eureka_call *c, struct buf *out);

@@ -40,6 +40,19 @@ static bool add(struct fixture *w, struct span id, const struct catalog_record *
     return true;
 }
 
+/* A list that is finished from copies must equal the list that was written directly. */
+static void check_remainder(struct fixture *w, const struct eureka_call *c, struct span whole)
+{
+    struct eureka_remainder rest = { .after_bytes = 0 };
+    struct eureka_view view = { .catalog = w->c, .kv = w->kv, .remainder = &rest };
+    struct buf body;
+    buf_open(&body, &w->heap);
+    CHECK(eureka_build_read_response(c, &view, &w->arena, &body));
+    CHECK(!rest.first || eureka_finish_list(c, &rest, SIZE_MAX, &body));
+    CHECK(span_equal(buf_all(&body), whole));
+    buf_close(&body);
+}
+
 static void check_response(struct fixture *w, struct eureka_call *c, enum eureka_op op, bool json)
 {
     struct eureka_view view = { .catalog = w->c, .kv = w->kv };
@@ -52,6 +65,7 @@ static void check_response(struct fixture *w, struct eureka_call *c, enum eureka
     c->op = op;
     c->json = json;
     CHECK(eureka_build_read_response(c, &view, &w->arena, &body));
+    check_remainder(w, c, buf_all(&body));
     if (json)
         CHECK(jdoc_read(buf_all(&body), &w->arena, &doc, &fault) == ERR_OK);
     else

@@ -1,5 +1,7 @@
 /* Tests the parsing of Eureka's paths and registrations. */
 #include "api/eureka/eureka.h"
+#include "base/check.h"
+#include "base/format.h"
 #include "base/test.h"
 
 struct fixture {
@@ -94,4 +96,100 @@ TEST(eureka_registrations)
     EXPECT(parse_request(&w, "POST", "/eureka/apps/a", "<a>") == ERR_BAD_REQUEST);
     EXPECT(!strcmp(w.detail, "line 1: no element found"));
     EXPECT(teardown(&w));
+}
+
+/* ---- lists that are finished from copies ---- */
+
+static void commit(struct fixture *w, struct kv *kv, struct catalog *c, const struct txn *plan)
+{
+    struct kv_txn txn = { .success = plan->ops, .n_success = plan->n_ops };
+    const struct kv_change *changes;
+    struct kv_txn_result result;
+    size_t n;
+    kv_begin(kv, 1000 + kv_revision(kv), SPAN("ann"));
+    CHECK(kv_txn(kv, &txn, NULL, NULL, &w->arena, &result) == ERR_OK);
+    kv_end(kv, &changes, &n);
+    catalog_apply_kv_changes(c, kv, changes, n);
+}
+
+/* Registers three applications. In each, the instances are up, starting, in maintenance, hidden and
+ * deregistered. The VIP address "a0" belongs to the first application. */
+static void fill_catalog(struct fixture *w, struct kv *kv, struct catalog *c)
+{
+    struct catalog_write_context x = { c, kv, SPAN(CATALOG_NS), SPAN("10.0.0.5"), 1, &w->arena };
+    for (int k = 0; k < 15; k++) {
+        struct catalog_record r;
+        struct txn plan;
+        struct span id;
+        const char *body = arena_format(
+            &w->arena,
+            "{\"instance\":{\"app\":\"A%d\",\"hostName\":\"h%d\",\"ipAddr\":\"10.0.0.5\","
+            "\"vipAddress\":\"a0,v\",\"status\":\"%s\",\"metadata\":{\"k\":\"<>\"}," CENTER "}}",
+            k / 5, k, k % 5 == 1 ? "STARTING" : "UP");
+        CHECK(parse_request(w, "POST", arena_format(&w->arena, "/eureka/apps/A%d", k / 5), body) ==
+              ERR_OK);
+        CHECK(!eureka_info_to_catalog_record(&w->call.info, &w->arena, &r, &id));
+        CHECK(catalog_build_overwrite_instance_txn(&x, id, &r, &plan) == ERR_OK);
+        commit(w, kv, c, &plan);
+        const struct catalog_instance *i =
+            catalog_find_instance(catalog_find_agent(c, x.ns, x.agent), id);
+        if (k % 5 == 2)
+            CHECK(catalog_build_set_maintenance_txn(&x, id, true, SPAN("DOWN"), &plan) == ERR_OK);
+        else if (k % 5 == 3)
+            CHECK(catalog_build_hide_instance_txn(&x, i, &plan) == ERR_OK);
+        else if (k % 5 == 4)
+            CHECK(catalog_build_deregister_txn(&x, id, &plan) == ERR_OK);
+        else
+            continue;
+        commit(w, kv, c, &plan);
+    }
+}
+
+static bool may_join_no_other(void *context, const struct catalog_instance *i, struct span service)
+{
+    (void)context;
+    return span_equal(i->service->key, service);
+}
+
+/* Writes the list with a remainder that begins after `after_bytes`, and frees the catalog before
+ * the list is finished. Sets *written to the size of the part that needed the catalog. */
+static struct span write_in_two_parts(struct fixture *w, const struct eureka_call *call,
+                                      bool checks_vips, size_t after_bytes, size_t *written)
+{
+    struct eureka_remainder rest = { .after_bytes = after_bytes };
+    struct kv *kv = kv_open(&w->heap);
+    struct catalog *c = catalog_open(&w->heap);
+    struct eureka_view view = { .catalog = c,
+                                .kv = kv,
+                                .may_join = checks_vips ? may_join_no_other : NULL,
+                                .remainder = &rest };
+    struct buf body;
+    fill_catalog(w, kv, c);
+    buf_open(&body, &w->heap);
+    CHECK(eureka_build_read_response(call, &view, &w->arena, &body));
+    catalog_close(c);
+    kv_close(kv);
+    *written = body.len;
+    CHECK(!rest.first || eureka_finish_list(call, &rest, SIZE_MAX, &body));
+    return arena_take(&w->arena, &body);
+}
+
+TEST(eureka_list_is_the_same_wherever_its_remainder_begins)
+{
+    static const enum eureka_op ops[] = { EUREKA_APPS, EUREKA_DELTA, EUREKA_VIP };
+    for (unsigned k = 0; k < 3 * 8; k++) {
+        struct eureka_call call = {
+            .op = ops[k / 8], .id = SPAN("a0"), .json = k & 1, .compact = k & 2
+        };
+        struct fixture w;
+        size_t written;
+        setup(&w);
+        struct span whole = write_in_two_parts(&w, &call, k & 4, SIZE_MAX, &written);
+        EXPECT(written == whole.len && whole.len > 1000);
+        for (size_t after = 0; after < whole.len; after += 300) {
+            EXPECT(span_equal(write_in_two_parts(&w, &call, k & 4, after, &written), whole));
+            EXPECT(after || written < whole.len / 2);
+        }
+        EXPECT(teardown(&w));
+    }
 }

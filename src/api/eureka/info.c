@@ -273,18 +273,24 @@ static struct span name_of(const struct catalog_record *r, struct span agent, st
     return told.len ? told : id;
 }
 
-static void load_times(const struct catalog_instance *i, struct eureka_info *out)
+void eureka_copy_instance(const struct catalog_instance *i, struct arena *arena,
+                          struct eureka_instance_copy *out)
 {
     const struct kv_version *all[] = { i->record, i->health, i->maintenance }, *last = i->record;
+    struct span reason;
     for (int k = 0; k < 3; k++)
         if (all[k] && all[k]->mod_revision > last->mod_revision)
             last = all[k];
-    out->registered_ms = kv_updated_ms(i->record);
-    out->updated_ms = kv_updated_ms(last);
-    out->up_ms = out->status == EUREKA_STARTING ? 0 : out->registered_ms;
-    if (!out->dirty_ms)
-        out->dirty_ms = out->registered_ms;
-    out->action = last->mod_revision == i->record->mod_revision ? "ADDED" : "MODIFIED";
+    bool in_maintenance = catalog_instance_is_in_maintenance(i, arena, &reason);
+    *out = (struct eureka_instance_copy){ .record = arena_copy(arena, kv_value(i->record)),
+                                          .agent = arena_copy(arena, i->agent->text),
+                                          .id = arena_copy(arena, catalog_instance_id(i)),
+                                          .maintenance_reason = arena_copy(arena, reason),
+                                          .registered_ms = kv_updated_ms(i->record),
+                                          .updated_ms = kv_updated_ms(last),
+                                          .health = catalog_instance_status(i),
+                                          .in_maintenance = in_maintenance,
+                                          .modified = last != i->record };
 }
 
 /* Copies the instance's stored record into the arena and parses it, so that *out stays valid after
@@ -296,13 +302,12 @@ static void read_record_copy(const struct catalog_instance *i, struct arena *are
 }
 
 /* Returns the status override that an operator or a client has set, or UNKNOWN if there is none. */
-static enum eureka_status overridden(const struct catalog_instance *i,
-                                     const struct catalog_record *r, struct arena *arena)
+static enum eureka_status overridden(const struct eureka_instance_copy *i,
+                                     const struct catalog_record *r)
 {
     enum eureka_status s = EUREKA_OUT_OF_SERVICE;
-    struct span reason;
-    if (catalog_instance_is_in_maintenance(i, arena, &reason)) {
-        (void)eureka_parse_status(reason, &s);
+    if (i->in_maintenance) {
+        (void)eureka_parse_status(i->maintenance_reason, &s);
         return s;
     }
     return find_pair(r->more, r->n_more, "overriddenStatus").len ? EUREKA_UP : EUREKA_UNKNOWN;
@@ -331,20 +336,18 @@ static bool has_status_check(const struct catalog_record *r)
 /* Returns the status that Eureka clients see. A status such as DOWN or STARTING that the instance
  * itself reported comes first (Eureka's DownOrStartingRule). Next comes an override
  * (OverrideExistsRule), and last the health status in the catalog. */
-static enum eureka_status status_of(const struct catalog_instance *i,
-                                    const struct catalog_record *r, struct arena *arena)
+static enum eureka_status status_of(const struct eureka_instance_copy *i,
+                                    const struct catalog_record *r)
 {
-    enum eureka_status own = EUREKA_UP, over = overridden(i, r, arena);
-    enum catalog_status now = catalog_instance_status(i);
-    struct span reason;
+    enum eureka_status own = EUREKA_UP, over = overridden(i, r);
     (void)eureka_parse_status(find_pair(r->more, r->n_more, "status"), &own);
     if (own != EUREKA_UP && own != EUREKA_OUT_OF_SERVICE && has_status_check(r))
         return own;
-    if (catalog_instance_is_in_maintenance(i, arena, &reason))
+    if (i->in_maintenance)
         return over;
-    if (now == CATALOG_MAINTENANCE) /* the host is in maintenance */
+    if (i->health == CATALOG_MAINTENANCE) /* the host is in maintenance */
         return EUREKA_OUT_OF_SERVICE;
-    if (now <= CATALOG_WARNING)
+    if (i->health <= CATALOG_WARNING)
         return EUREKA_UP;
     return own != EUREKA_OUT_OF_SERVICE || over == EUREKA_UP ? EUREKA_DOWN : own;
 }
@@ -352,14 +355,16 @@ static enum eureka_status status_of(const struct catalog_instance *i,
 bool eureka_get_effective_status(const struct catalog_instance *i, struct arena *arena,
                                  enum eureka_status *out)
 {
+    struct eureka_instance_copy copy;
     struct catalog_record r;
     *out = EUREKA_UP;
     if (!i->record || is_evicted(i))
         return false;
     if (catalog_instance_status(i) <= CATALOG_WARNING)
         return true; /* a healthy instance is UP, so its record need not be parsed */
-    catalog_read_instance_record(i, arena, &r);
-    *out = status_of(i, &r, arena);
+    eureka_copy_instance(i, arena, &copy);
+    CHECK(catalog_decode_record(copy.record, arena, &r));
+    *out = status_of(&copy, &r);
     return true;
 }
 
@@ -381,15 +386,28 @@ void eureka_info_from_record(const struct catalog_record *r, struct span agent, 
             out->ttl_s = r->checks[k].ttl_ms / 1000;
 }
 
+void eureka_info_from_copy(const struct eureka_instance_copy *copy, struct arena *arena,
+                           struct eureka_info *out)
+{
+    struct catalog_record r;
+    CHECK(catalog_decode_record(copy->record, arena, &r));
+    eureka_info_from_record(&r, copy->agent, copy->id, arena, out);
+    out->status = status_of(copy, &r);
+    out->overridden = overridden(copy, &r);
+    out->registered_ms = copy->registered_ms;
+    out->updated_ms = copy->updated_ms;
+    out->up_ms = out->status == EUREKA_STARTING ? 0 : out->registered_ms;
+    if (!out->dirty_ms)
+        out->dirty_ms = out->registered_ms;
+    out->action = copy->modified ? "MODIFIED" : "ADDED";
+}
+
 void eureka_info_from_instance(const struct catalog_instance *i, struct arena *arena,
                                struct eureka_info *out)
 {
-    struct catalog_record r;
-    read_record_copy(i, arena, &r);
-    eureka_info_from_record(&r, i->agent->text, catalog_instance_id(i), arena, out);
-    out->status = status_of(i, &r, arena);
-    out->overridden = overridden(i, &r, arena);
-    load_times(i, out);
+    struct eureka_instance_copy copy;
+    eureka_copy_instance(i, arena, &copy);
+    eureka_info_from_copy(&copy, arena, out);
 }
 
 /* ---- operations on a registered instance ---- */

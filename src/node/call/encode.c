@@ -128,6 +128,11 @@ void call_run_response_encoder(struct call *call, struct encoder *encoder, call_
     arena_close(&scratch);
 }
 
+size_t call_response_bytes_max(const struct node *n)
+{
+    return n->state.serve->answer_bytes_max;
+}
+
 void call_stop_encoder_threads(struct node *n)
 {
     struct encode_queue *q = n->state.serve->encode_queue;

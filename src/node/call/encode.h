@@ -15,5 +15,7 @@ typedef void call_encoded_fn(struct call *call, void *context, const struct enco
 /* Runs and closes the encoder. Calls `done` at once or later, unless the call ends first. */
 void call_run_response_encoder(struct call *call, struct encoder *encoder, call_encoded_fn *done,
                                void *context);
+/* Returns the size of the largest response that the member sends. An encoder can stop there. */
+size_t call_response_bytes_max(const struct node *n);
 /* Ends the worker threads. All calls must have ended. */
 void call_stop_encoder_threads(struct node *n);

@@ -3,6 +3,8 @@
 #include "node/eureka/eureka.h"
 #include "base/check.h"
 #include "core/auth/auth.h"
+#include "node/call/encode.h"
+#include "node/call/gzip.h"
 #include "node/eureka/eureka_int.h"
 
 void eureka_refuse(struct eureka_query *q, enum err e, const char *detail)
@@ -54,6 +56,11 @@ static bool may_join(void *context, const struct catalog_instance *i, struct spa
 static bool charge(void *context, size_t bytes)
 {
     struct eureka_query *q = context;
+    /* Stop writing a list that turns out to need the worker thread while that is busy. */
+    q->waits |= bytes > EUREKA_LONG_BYTES && q->call.op != EUREKA_APP &&
+                q->owner->node->state.eureka->encoding;
+    if (q->waits)
+        return false;
     if (q->refused == ERR_OK)
         q->refused = call_reserve_response_memory(q->owner, bytes);
     return q->refused == ERR_OK;
@@ -97,32 +104,157 @@ static void write_cache_key(const struct eureka_query *q, struct buf *out)
 }
 
 /* Returns the revision that identifies the cached list of all services. It does not advance before
- * until_ms, so a large list is not re-encoded too often. */
+ * until_ms, so a large list is not re-encoded too often. Nor does it advance while a worker thread
+ * writes a list, so the requests that wait for that list find it in the cache. */
 static uint64_t list_revision(struct node *n, const struct catalog *c)
 {
     struct eureka_api *d = n->state.eureka;
-    if (loop_now_ms(n->loop) >= d->until_ms)
+    if (loop_now_ms(n->loop) >= d->until_ms && !d->encoding) {
         d->revision = catalog_node_list_revision(c, SPAN(CATALOG_NS));
+        d->revision_ms = loop_now_ms(n->loop);
+    }
     return (uint64_t)d->revision;
 }
 
-static bool write_list(struct eureka_query *q, const struct eureka_view *view, struct buf *body)
+/* Sets until_ms after a large list was written. The work started at `began_us`. */
+static void freeze_list_revision(struct node *n, int64_t began_us)
+{
+    struct eureka_api *d = n->state.eureka;
+    int64_t took_ms = (loop_clock_us() - began_us) / 1000;
+    d->until_ms = loop_now_ms(n->loop) + took_ms * EUREKA_FREEZE_FACTOR;
+    if (d->until_ms > d->revision_ms + EUREKA_FREEZE_MS_MAX)
+        d->until_ms = d->revision_ms + EUREKA_FREEZE_MS_MAX;
+}
+
+static void commit_and_respond(struct eureka_query *q, struct response_cache_entry *s)
+{
+    bool zipped = response_cache_commit_entry(&q->owner->node->state.eureka->shares, s, q->zips);
+    if (s->body.len)
+        respond(q, buf_all(zipped ? &s->zipped : &s->body), zipped);
+    else
+        eureka_refuse(q, ERR_NOT_FOUND, "no instance of this app is registered");
+}
+
+/* Finishes and compresses a large list on a worker thread. Allocated in the call's arena. */
+struct list_encoder {
+    struct encoder encoder;
+    struct eureka_api *api;
+    const struct eureka_call *call;
+    struct span head; /* the part that the core thread has written */
+    struct eureka_remainder remainder;
+    size_t bytes_max;
+    struct span *zipped; /* receives the compressed body, which is valid as long as the result */
+    struct span key;     /* with `state`, identifies the list in the cache */
+    uint64_t state[2];
+    int64_t began_us;
+};
+
+static struct encoded encode_list(const struct encoder *e, size_t budget, struct arena *arena)
+{
+    const struct list_encoder *x = (const struct list_encoder *)e;
+    struct buf b;
+    buf_open(&b, arena->alloc);
+    buf_span(&b, x->head);
+    if (!eureka_finish_list(x->call, &x->remainder, budget < x->bytes_max ? budget : x->bytes_max,
+                            &b)) {
+        buf_close(&b);
+        return (struct encoded){ .err = ERR_ANSWER_TOO_LARGE };
+    }
+    struct span body = arena_take(arena, &b);
+    if (body.len <= GZIP_BYTES_MAX) {
+        buf_open(&b, arena->alloc);
+        gzip_compress(body, &b);
+        *x->zipped = arena_take(arena, &b);
+    }
+    return (struct encoded){ .body = body };
+}
+
+static void close_list_encoder(struct encoder *e)
+{
+    struct list_encoder *x = (struct list_encoder *)e;
+    CHECK(x->api->encoding == x);
+    x->api->encoding = NULL;
+}
+
+static void on_list_encoded(struct call *call, void *context, const struct encoded *result)
+{
+    const struct list_encoder *x = context;
+    bool miss;
+    enum err e =
+        result->err != ERR_OK ? result->err : call_reserve_response_memory(call, result->body.len);
+    if (e != ERR_OK) {
+        eureka_refuse(eureka_of(call), e, NULL);
+        return;
+    }
+    struct response_cache_entry *s =
+        response_cache_acquire_entry(&x->api->shares, &call->node->alloc, x->key, x->state, &miss);
+    if (miss) {
+        buf_span(&s->body, result->body);
+        buf_span(&s->zipped, *x->zipped);
+    }
+    freeze_list_revision(call->node, x->began_us);
+    commit_and_respond(eureka_of(call), s);
+}
+
+/* Takes the written part of the list out of the cache entry `s`, and starts the worker thread. */
+static void finish_on_worker(struct eureka_query *q, struct response_cache_entry *s,
+                             const struct eureka_remainder *remainder, int64_t began_us)
 {
     struct node *n = q->owner->node;
+    struct arena *arena = &q->owner->arena;
+    struct list_encoder *x = ARENA_NEW(arena, struct list_encoder);
+    *x = (struct list_encoder){ .encoder = { .encode = encode_list,
+                                             .close = close_list_encoder,
+                                             .input_bytes = s->body.len + remainder->bytes },
+                                .api = n->state.eureka,
+                                .call = &q->call,
+                                .head = arena_copy(arena, buf_all(&s->body)),
+                                .remainder = *remainder,
+                                .bytes_max = call_response_bytes_max(n),
+                                .zipped = ARENA_NEW(arena, struct span),
+                                .key = arena_copy(arena, buf_all(&s->question)),
+                                .state = { s->state[0], s->state[1] },
+                                .began_us = began_us };
+    response_cache_abandon_entry(&x->api->shares, s);
+    CHECK(!x->api->encoding);
+    x->api->encoding = x;
+    call_run_response_encoder(q->owner, &x->encoder, on_list_encoded, x);
+}
+
+/* Handles a cache miss: writes the list into the entry `s`, or leaves it to the worker thread.
+ * While that thread is busy, a request for a large list waits and then starts again. */
+static void build_list(struct eureka_query *q, struct eureka_view view,
+                       struct response_cache_entry *s)
+{
+    struct node *n = q->owner->node;
+    struct eureka_api *d = n->state.eureka;
+    struct eureka_remainder remainder = { .after_bytes = EUREKA_LONG_BYTES };
     int64_t began_us = loop_clock_us();
-    bool found = eureka_build_read_response(&q->call, view, &q->owner->arena, body);
-    int64_t took_ms = (loop_clock_us() - began_us) / 1000;
-    if (body->len > EUREKA_LONG_BYTES && q->call.op != EUREKA_APP)
-        n->state.eureka->until_ms = loop_now_ms(n->loop) + took_ms * EUREKA_FREEZE_FACTOR;
-    return found;
+    view.remainder = &remainder;
+    q->waits = d->encoding && (q->waits || span_equal(d->encoding->key, buf_all(&s->question)));
+    if (!q->waits && !eureka_build_read_response(&q->call, &view, &q->owner->arena, &s->body))
+        buf_reset(&s->body); /* an empty cached body means "not found" */
+    if (q->refused != ERR_OK) {
+        response_cache_abandon_entry(&d->shares, s);
+        eureka_refuse(q, q->refused, NULL);
+    } else if (q->waits) {
+        response_cache_abandon_entry(&d->shares, s);
+        admit_cancel_reservation(q->owner);
+        call_suspend(&q->request, EUREKA_RETRY_MS);
+    } else if (remainder.first) {
+        finish_on_worker(q, s, &remainder, began_us);
+    } else {
+        if (s->body.len > EUREKA_LONG_BYTES && q->call.op != EUREKA_APP)
+            freeze_list_revision(n, began_us);
+        commit_and_respond(q, s);
+    }
 }
 
 static void read_list(struct eureka_query *q, const struct catalog *c)
 {
     struct node *n = q->owner->node;
-    struct response_cache *all = &n->state.eureka->shares;
     struct eureka_view view = view_of(q, c);
-    bool app = q->call.op == EUREKA_APP, delta = q->call.op == EUREKA_DELTA, old, found = true;
+    bool app = q->call.op == EUREKA_APP, delta = q->call.op == EUREKA_DELTA, miss;
     uint64_t state[2] = { (uint64_t)(app ? catalog_service_revision(c, SPAN(CATALOG_NS),
                                                                     q->call.app)
                                          : (int64_t)list_revision(n, c)),
@@ -131,23 +263,13 @@ static void read_list(struct eureka_query *q, const struct catalog *c)
     state[1] ^= catalog_provisional_blocking_index(c, SPAN(CATALOG_NS), SPAN_NONE) << 16;
     buf_open(&question, &n->alloc);
     write_cache_key(q, &question);
-    struct response_cache_entry *s =
-        response_cache_acquire_entry(all, &n->alloc, buf_all(&question), state, &old);
+    struct response_cache_entry *s = response_cache_acquire_entry(
+        &n->state.eureka->shares, &n->alloc, buf_all(&question), state, &miss);
     buf_close(&question);
-    if (old)
-        found = write_list(q, &view, &s->body);
-    if (q->refused != ERR_OK) {
-        response_cache_abandon_entry(all, s);
-        eureka_refuse(q, q->refused, NULL);
-        return;
-    }
-    if (!found)
-        buf_reset(&s->body); /* an empty cached body means "not found" */
-    bool zipped = response_cache_commit_entry(all, s, q->zips);
-    if (s->body.len)
-        respond(q, buf_all(zipped ? &s->zipped : &s->body), zipped);
+    if (miss)
+        build_list(q, view, s);
     else
-        eureka_refuse(q, ERR_NOT_FOUND, "no instance of this app is registered");
+        commit_and_respond(q, s);
 }
 
 /* ---- calls ---- */

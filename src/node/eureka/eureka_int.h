@@ -13,19 +13,26 @@ enum {
      * approximate age. */
     EUREKA_MARK_MS = 10 * 1000,
     /* A list of all services above this size is served from the cache for a while, even if it is
-     * stale. */
+     * stale. A worker thread writes the part beyond this size. */
     EUREKA_LONG_BYTES = 4 << 20,
     /* If encoding a large service list took time T, the cached list is served for T times this
      * factor. */
     EUREKA_FREEZE_FACTOR = 20,
+    /* Limits that time, counted from when the list's revision was current. */
+    EUREKA_FREEZE_MS_MAX = 30 * 1000,
+    /* How often a request that waits for the worker thread looks in the cache again. */
+    EUREKA_RETRY_MS = 25,
     EUREKA_MARKS = EUREKA_DELTA_MS / EUREKA_MARK_MS + 1,
 };
 
 struct eureka_api {
     struct response_cache shares;
-    /* Encoding thousands of instances is slow and delays Raft. So a large list of all services is
-     * cached as of `revision`, and served unchanged until `until_ms`. */
-    int64_t revision, until_ms;
+    /* Encoding thousands of instances is slow. So a large list of all services is cached as of
+     * `revision`, which was current at `revision_ms`, and served unchanged until `until_ms`. */
+    int64_t revision, revision_ms, until_ms;
+    /* The list that a worker thread is writing, or NULL. There is at most one, which limits the
+     * memory for copies of the catalog. */
+    const struct list_encoder *encoding;
     /* Periodic samples of the store's revision, newest first. They define which changes are recent:
      * Eureka's delta response lists only those after the oldest sample. */
     struct {
@@ -43,6 +50,7 @@ struct eureka_query {
     struct span agent; /* the caller's host */
     bool zips;         /* the client accepts gzip */
     enum err refused;  /* set if the response exceeded the memory budget */
+    bool waits;        /* true if the list is large, and must wait for the worker thread */
     /* Used by writes. */
     struct catalog_record record;
     struct span id; /* the instance's ID in the catalog */
