@@ -325,24 +325,81 @@ static void answer_query_execute(struct consul_response_writer *t)
     jsonw_object_end(&t->w);
 }
 
+/* The groups of fields that write_catalog_service can write. */
+enum {
+    FIELDS_NODE = 1,
+    FIELDS_IDENTITY = 2,
+    FIELDS_TAGS = 4,
+    FIELDS_ADDRESSES = 8,
+    FIELDS_META = 16,
+    FIELDS_PORT = 32,
+    FIELDS_OTHER = 64,
+    FIELDS_ALL = 127,
+};
+
+/* Returns the groups of fields that the filter reads. */
+static unsigned fields_of_filter(const struct filter *filter)
+{
+    static const struct {
+        const char *name;
+        unsigned group;
+    } groups[] = {
+        { "ID", FIELDS_NODE },
+        { "Node", FIELDS_NODE },
+        { "Address", FIELDS_NODE },
+        { "Datacenter", FIELDS_NODE },
+        { "TaggedAddresses", FIELDS_NODE },
+        { "NodeMeta", FIELDS_NODE },
+        { "ServiceKind", FIELDS_IDENTITY },
+        { "ServiceID", FIELDS_IDENTITY },
+        { "ServiceName", FIELDS_IDENTITY },
+        { "ServiceTags", FIELDS_TAGS },
+        { "ServiceAddress", FIELDS_ADDRESSES },
+        { "ServiceTaggedAddresses", FIELDS_ADDRESSES },
+        { "ServiceMeta", FIELDS_META },
+        { "ServicePort", FIELDS_PORT },
+    };
+    unsigned fields = 0;
+    for (const struct filter_field *f = consul_flat_fields; filter && f->name; f++) {
+        unsigned group = FIELDS_ALL; /* for a field that is not in the table */
+        for (size_t i = 0; i < sizeof(groups) / sizeof(groups[0]); i++)
+            group = strcmp(groups[i].name, f->name) == 0 ? groups[i].group : group;
+        fields |= consul_filter_uses_field(filter, f->name) ? group : 0;
+    }
+    return fields;
+}
+
 static void write_catalog_service(struct consul_response_writer *t,
-                                  const struct consul_parsed_instance *s)
+                                  const struct consul_parsed_instance *s, unsigned fields)
 {
     const struct catalog_record *r = &s->record;
     jsonw_object(&t->w);
-    consul_write_node_fields(t, s->agent, "NodeMeta");
-    jsonw_put_text(&t->w, "ServiceKind", r->kind);
-    jsonw_put_text(&t->w, "ServiceID", s->id);
-    jsonw_put_text(&t->w, "ServiceName", r->name);
-    jsonw_put_texts(&t->w, "ServiceTags", r->tags, r->n_tags);
-    jsonw_put_text(&t->w, "ServiceAddress", r->address.len ? r->address : s->agent->text);
-    consul_write_tagged_addresses(t, "ServiceTaggedAddresses", r);
-    consul_write_weights(t, "ServiceWeights", r);
-    consul_write_meta(t, "ServiceMeta", r);
-    jsonw_put_number(&t->w, "ServicePort", r->port);
-    jsonw_put_bool(&t->w, "ServiceEnableTagOverride", r->tag_override);
-    consul_write_empty_proxy_and_connect(t, "ServiceProxy", "ServiceConnect");
-    consul_write_raft_indexes(t, s->created, s->modified);
+    if (fields & FIELDS_NODE)
+        consul_write_node_fields(t, s->agent, "NodeMeta");
+    else
+        consul_skip_node_fields(t, s->agent);
+    if (fields & FIELDS_IDENTITY) {
+        jsonw_put_text(&t->w, "ServiceKind", r->kind);
+        jsonw_put_text(&t->w, "ServiceID", s->id);
+        jsonw_put_text(&t->w, "ServiceName", r->name);
+    }
+    if (fields & FIELDS_TAGS)
+        jsonw_put_texts(&t->w, "ServiceTags", r->tags, r->n_tags);
+    if (fields & FIELDS_ADDRESSES) {
+        jsonw_put_text(&t->w, "ServiceAddress", r->address.len ? r->address : s->agent->text);
+        consul_write_tagged_addresses(t, "ServiceTaggedAddresses", r);
+    }
+    if (fields & FIELDS_OTHER)
+        consul_write_weights(t, "ServiceWeights", r);
+    if (fields & FIELDS_META)
+        consul_write_meta(t, "ServiceMeta", r);
+    if (fields & FIELDS_PORT)
+        jsonw_put_number(&t->w, "ServicePort", r->port);
+    if (fields & FIELDS_OTHER) {
+        jsonw_put_bool(&t->w, "ServiceEnableTagOverride", r->tag_override);
+        consul_write_empty_proxy_and_connect(t, "ServiceProxy", "ServiceConnect");
+        consul_write_raft_indexes(t, s->created, s->modified);
+    }
     jsonw_object_end(&t->w);
 }
 
@@ -353,7 +410,7 @@ static void answer_catalog_service(struct consul_response_writer *t)
     jsonw_array(&t->w);
     while (next_instance(t, &e, &s)) {
         struct list_item_start mark = consul_begin_list_item(t);
-        write_catalog_service(t, &s);
+        write_catalog_service(t, &s, FIELDS_ALL);
         (void)consul_end_list_item(t, mark, false);
     }
     jsonw_array_end(&t->w);
@@ -390,8 +447,10 @@ static bool first_seen(struct tag_set *s, struct span tag)
     return true;
 }
 
-/* True if the instance passes the filter and the node metadata query. */
-static bool is_selected(struct consul_response_writer *t, const struct catalog_instance *i)
+/* True if the instance passes the filter and the node metadata query. The filter is applied to
+ * JSON, so only the `fields` that it reads are written and parsed. */
+static bool is_selected(struct consul_response_writer *t, const struct catalog_instance *i,
+                        unsigned fields)
 {
     struct consul_parsed_instance one;
     if (!consul_node_meta_matches(t, i->agent))
@@ -400,7 +459,7 @@ static bool is_selected(struct consul_response_writer *t, const struct catalog_i
         return true;
     consul_parse_instance_record(t, i, &one);
     struct list_item_start mark = consul_begin_list_item(t);
-    write_catalog_service(t, &one);
+    write_catalog_service(t, &one, fields);
     bool fit = consul_end_list_item(t, mark, false);
     t->w.out->len = mark.at;
     t->w.comma = mark.comma;
@@ -426,13 +485,14 @@ static void tag_set_open(struct consul_response_writer *t, const struct catalog_
 
 /* Writes the service's name and the union of the selected instances' tags, or nothing if none is
  * selected. Consecutive instances usually share one tag set, which is then scanned only once. */
-static void write_service_tags(struct consul_response_writer *t, const struct catalog_service *s)
+static void write_service_tags(struct consul_response_writer *t, const struct catalog_service *s,
+                               unsigned fields)
 {
     struct tag_set seen = { .size = 0 };
     const struct catalog_tags *last = NULL;
     for (uint32_t i = 0; i < s->instances.n && !t->run.exhausted; i++) {
         const struct catalog_instance *one = s->instances.items[i];
-        if ((seen.size && one->tags == last) || !is_selected(t, one))
+        if ((seen.size && one->tags == last) || !is_selected(t, one, fields))
             continue;
         if (!seen.size) {
             tag_set_open(t, s, &seen);
@@ -453,11 +513,12 @@ static void answer_services(struct consul_response_writer *t)
 {
     struct catalog_iterator walk;
     const struct catalog_service *s;
+    unsigned fields = fields_of_filter(t->call->filter);
     jsonw_object(&t->w);
     catalog_iterate_services(t->view->catalog, t->call->name_space, &walk);
     while (consul_response_within_budget(t) && (s = catalog_next_service(&walk)) != NULL)
         if (consul_may_read_service(t, s->key))
-            write_service_tags(t, s);
+            write_service_tags(t, s, fields);
     jsonw_object_end(&t->w);
 }
 

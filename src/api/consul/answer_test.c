@@ -174,6 +174,60 @@ TEST(consul_filter_takes_an_omitted_field_as_its_zero_value)
     EXPECT(teardown());
 }
 
+TEST(consul_filter_of_all_services_sees_each_field_that_it_names)
+{
+    static const char *const filters[] = {
+        "ID!=``",
+        "Node==n1",
+        "Address==`10.0.0.1`",
+        "Datacenter==dc1",
+        "TaggedAddresses.lan==`10.0.0.1`",
+        "NodeMeta.rack==r",
+        "ServiceKind==k",
+        "ServiceID==x",
+        "ServiceName==rich",
+        "t%20in%20ServiceTags",
+        "ServiceAddress==`10.2.2.2`",
+        "ServiceTaggedAddresses.lan_ipv4.Port==82",
+        "ServiceWeights.Passing==7",
+        "ServiceMeta.m==v",
+        "ServicePort==82",
+        "ServiceEnableTagOverride==true",
+        "ServicePort==82%20and%20not%20ServiceID!=x",
+        "ServicePort==1%20or%20ServiceMeta.m==v",
+    };
+    char target[200];
+    setup();
+    put(ROOT "/10.0.0.1/", "{\"meta\":{\"rack\":\"r\"}}");
+    put(ROOT "rich/10.0.0.1/x",
+        "{\"name\":\"rich\",\"kind\":\"k\",\"address\":\"10.2.2.2\",\"port\":82,\"tags\":[\"t\"],"
+        "\"meta\":{\"m\":\"v\"},\"weights\":{\"passing\":7},\"tag_override\":true}");
+    for (size_t i = 0; i < sizeof(filters) / sizeof(filters[0]); i++) {
+        (void)snprintf(target, sizeof(target), "/v1/catalog/services?filter=%s", filters[i]);
+        EXPECT(count(get(target), "\"rich\"") == 1);
+        (void)snprintf(target, sizeof(target), "/v1/catalog/services?filter=not%%20(%s)",
+                       filters[i]);
+        EXPECT(count(get(target), "\"rich\"") == 0 && w.answer.status == 200);
+    }
+    EXPECT(teardown());
+}
+
+TEST(consul_filter_of_all_services_writes_no_field_that_it_does_not_name)
+{
+    enum { META_BYTES = 20000 };
+    static char record[META_BYTES + 100];
+    setup();
+    (void)snprintf(record, sizeof(record), "{\"name\":\"big\",\"port\":9,\"meta\":{\"k\":\"%*s\"}}",
+                   META_BYTES, "");
+    put(ROOT "big/10.0.0.5/big", record);
+    /* Each instance is written into the body's buffer, and removed again after the filter ran. */
+    EXPECT(body_is("/v1/catalog/services?filter=ServicePort==9", "{\"big\":[]}"));
+    EXPECT(w.body.cap < META_BYTES);
+    EXPECT(body_is("/v1/catalog/services?filter=ServiceMeta.k%20matches%20`^%20`", "{\"big\":[]}"));
+    EXPECT(w.body.cap > META_BYTES);
+    EXPECT(teardown());
+}
+
 TEST(consul_answer_of_the_catalog)
 {
     setup();

@@ -141,6 +141,11 @@ void consul_write_node_fields(struct consul_response_writer *t, const struct cat
     consul_write_meta(t, meta, &r);
 }
 
+void consul_skip_node_fields(struct consul_response_writer *t, const struct catalog_agent *a)
+{
+    (void)node_record(t, a);
+}
+
 bool consul_node_meta_matches(struct consul_response_writer *t, const struct catalog_agent *a)
 {
     size_t found = 0;

@@ -59,6 +59,8 @@ void consul_write_empty_object(struct consul_response_writer *t, const char *nam
 bool consul_node_meta_matches(struct consul_response_writer *t, const struct catalog_agent *a);
 void consul_write_node_fields(struct consul_response_writer *t, const struct catalog_agent *a,
                               const char *meta);
+/* Counts the node in the filter's budget as consul_write_node_fields does, but writes nothing. */
+void consul_skip_node_fields(struct consul_response_writer *t, const struct catalog_agent *a);
 void consul_write_node(struct consul_response_writer *t, const struct catalog_agent *a);
 /* Marks the start of one array element or object field in the output, so that
  * consul_end_list_item can remove it again. */

@@ -946,3 +946,11 @@ bool consul_filter_matches(const struct filter *f, const struct jdoc *element,
     }
     return matches_from(f, element, 0, run);
 }
+
+bool consul_filter_uses_field(const struct filter *f, const char *name)
+{
+    if (f->kind == NODE_MATCH)
+        return span_is(f->path[0], name);
+    return consul_filter_uses_field(f->right, name) ||
+           (f->kind != NODE_NOT && consul_filter_uses_field(f->left, name));
+}

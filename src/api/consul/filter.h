@@ -44,6 +44,9 @@ struct filter;
 const struct filter *consul_filter_compile(struct span text, const struct filter_field *fields,
                                            struct arena *arena, const char **why);
 
+/* True if a selector of the filter starts with this field of the element. */
+bool consul_filter_uses_field(const struct filter *f, const char *name);
+
 /* The state of applying one request's filter to all elements of the response. `steps_left` is the
  * remaining CPU budget, which the caller may raise or lower. One step is about the time to write
  * and parse one byte of JSON. */
