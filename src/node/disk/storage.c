@@ -183,7 +183,8 @@ static enum err read_segment_size(const struct storage *s, const char *path, uin
 {
     uint64_t size = 0;
     struct file *f;
-    enum err e = file_open(path, FILE_READ, &f);
+    /* FILE_READ would evict the file's pages, which the log is about to overwrite. */
+    enum err e = file_open(path, FILE_CACHED, &f);
     if (e != ERR_OK)
         return e;
     e = file_size(f, &size);
