@@ -26,7 +26,7 @@ static bool read_node_meta(struct consul_request_parser *r, const struct jdoc *v
 static bool read_tagged_addresses(struct consul_request_parser *r, const struct jdoc *v, void *into)
 {
     struct catalog_record *facts = &((struct given_entry *)into)->facts;
-    const struct catalog_pair *pairs;
+    const struct catalog_pair *pairs = NULL;
     if (!consul_decode_string_map(r, v, "TaggedAddresses", &pairs, &facts->n_tagged))
         return false;
     struct catalog_tagged *tagged =

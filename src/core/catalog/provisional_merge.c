@@ -246,7 +246,7 @@ static void apply_to_overlay(struct provisional *p, struct provisional_instance_
         const struct kv_op *op = &t->ops[i];
         bool puts = op->type == KV_OP_PUT;
         struct span key = puts ? op->put.key : op->del.key;
-        struct catalog_key_parts at;
+        struct catalog_key_parts at = { 0 };
         enum catalog_key_kind kind = catalog_classify_key(key, &at);
         struct span value = puts ? op->put.value : SPAN_NONE;
         bool ends_maintenance = span_is(value, CATALOG_NOT_MAINTAINED);
@@ -299,7 +299,7 @@ static bool keep_later_writes(const struct provisional *p,
     size_t kept = 0;
     for (size_t i = 0; i < t->n_ops; i++) {
         struct span key = t->ops[i].type == KV_OP_PUT ? t->ops[i].put.key : t->ops[i].del.key;
-        struct catalog_key_parts at;
+        struct catalog_key_parts at = { 0 };
         enum catalog_key_kind kind = catalog_classify_key(key, &at);
         bool later = span_equal(at.id, own->id) && was_written_later(p, key, e);
         bool renamed = !span_equal(at.service, own->service);

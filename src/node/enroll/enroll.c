@@ -45,7 +45,7 @@ const char *enroll_tls_file_path(struct node *n, const char *file)
 
 struct span enroll_read_file_at_path(const char *path, struct arena *arena)
 {
-    struct file *f;
+    struct file *f = NULL;
     struct span text = SPAN_NONE;
     uint64_t size;
     if (file_open(path, FILE_CACHED, &f) != ERR_OK)

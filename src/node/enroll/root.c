@@ -9,7 +9,7 @@
  * that `confman reset-root` polls. */
 static void refuse(struct node *n, const char *why)
 {
-    struct file *f;
+    struct file *f = NULL;
     slog(SLOG_ERROR, "root's password cannot be reset", "error=%s", slog_quote(why));
     if (file_open(enroll_tls_file_path(n, ENROLL_RESET_REFUSAL_FILE), FILE_CREATE, &f) != ERR_OK)
         return;
