@@ -341,6 +341,44 @@ class Revocations(Readable):
         self.restore_key("k")
         self.expect_readable((eu, us), [], texts)
 
+    def test_old_versions_under_a_reused_name_can_be_retired(self):
+        """Follows the manual's steps for a new key that accepts the versions of a deleted one."""
+        eu, us = self.eu, self.us
+        mounts = ["disabled", "trimmed"]
+        for mount in mounts:
+            write(eu, "sys/mounts/" + mount, type="transit")
+            write(eu, mount + "/keys/k")
+            write(eu, mount + "/keys/k/config", deletion_allowed=True)
+        self.all.settle()
+
+        def encrypt_all(region):
+            return {m: write(region, m + "/encrypt/k", plaintext=TEXT).json["data"]["ciphertext"]
+                    for m in mounts}
+
+        with self.all.without(eu):
+            us.cli("region", "home", "confman/", "us", "--force")
+            us.cli("region", "remove", "eu", "--force")
+            write(eu, "disabled/keys/k/rotate")
+            trim_all(eu, "trimmed")
+            write(us, "sys/mounts/disabled", "DELETE")
+            write(us, "sys/mounts/disabled", type="transit")
+            write(us, "trimmed/keys/k", "DELETE")
+            old, new = encrypt_all(eu), encrypt_all(us)  # Encrypting creates the keys again in us.
+            # If eu received the deletions themselves, it would save its keys as conflicts.
+            eventually(lambda: not tombstones(us))
+            self.rejoin(eu)
+        await_published(self.all)
+        self.assertEqual(readable(us, old), mounts)
+        for mount in mounts:
+            write(us, mount + "/keys/k/rotate")
+            rewrapped = write(us, mount + "/rewrap/k", ciphertext=new[mount]).json["data"]
+            new[mount], version = rewrapped["ciphertext"], rewrapped["key_version"]
+            write(us, mount + "/keys/k/config", min_decryption_version=version,
+                  min_encryption_version=version)
+        self.all.settle()
+        for r in eu, us:
+            self.assertEqual((readable(r, old), readable(r, new)), ([], mounts))
+
     def test_a_deleted_key_needs_force_to_return_after_its_tombstone_is_gone(self):
         eu, us = self.eu, self.us
         for old, new in (eu, us), (us, eu):
