@@ -136,6 +136,10 @@ class AuditTest(DiscoveryTest):
         session = self.must("PUT", "session/create", {"TTL": "1h"})["ID"]
         lease = self.must("POST", "/v3/lease/grant", {"TTL": 3600})["ID"]
         self.must("POST", "/v3/kv/put", {"key": b64("a"), "lease": lease})
+        ended = self.must("PUT", "session/create", {"TTL": "1h"})["ID"]
+        self.must("PUT", "session/destroy/" + ended)
+        self.assertEqual(self.call("PUT", "session/renew/" + ended, token=self.root)[0], 404)
+        self.call("POST", "/v3/lease/keepalive", {"ID": 1}, self.root)
         for token in (self.root, ann):
             self.call("PUT", "session/renew/" + session, token=token)
             self.call("POST", "/v3/lease/keepalive", {"ID": lease}, token)

@@ -558,6 +558,8 @@ static void session_renewed(struct consul_query *q, const struct reply *reply)
         respond_with_session(q);
         return;
     }
+    /* As with etcd's leases, renewing an expired session is routine and gets no audit record. */
+    q->owner->audited = true;
     consul_format_response(&q->owner->arena, 404, &a, "Session id '%.*s' not found",
                            (int)q->call.name.len, (const char *)q->call.name.data);
     consul_respond(q->owner, &a);
