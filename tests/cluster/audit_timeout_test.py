@@ -1,6 +1,7 @@
 """The audit log of a leader that loses its quorum while writes are pending."""
 import json
 import os
+import subprocess
 
 import pytest
 
@@ -12,11 +13,19 @@ from lib.node import confman_only, wait_until
 @confman_only
 @pytest.mark.check
 def test_a_write_that_times_out_has_a_record_before_its_outcome_is_known() -> None:
-    cluster = Cluster(3, args=["--election-timeout-ms", "2000"])
+    cluster = Cluster(3)
+    # With the longest election timeout, the leader still accepts writes after it loses its quorum.
+    leader, *followers = cluster.members.values()
+    leader.args = [*leader.args, "--election-timeout-ms", "50000"]
     for member in cluster.members.values():
         member.args = [*member.args, "--audit-log", os.path.join(member.folder, "audit")]
     with cluster:
-        leader, followers = cluster.leader(), cluster.followers()
+        def leads() -> bool:
+            current = cluster.leader()
+            if current is not leader:
+                subprocess.run(["/usr/bin/etcdctl", "--endpoints", current.endpoint, "move-leader",
+                                "%x" % leader.id], capture_output=True, check=False)
+            return current is leader
 
         def records() -> list[tuple[str, str]]:
             with open(os.path.join(leader.folder, "audit"), encoding="utf-8") as f:
@@ -26,6 +35,7 @@ def test_a_write_that_times_out_has_a_record_before_its_outcome_is_known() -> No
         def put(key: str) -> Request:
             return Request(leader.port, "POST", "/v3/kv/put", {"key": b64(key)})
 
+        wait_until(leads, 60, "the first member leads")
         assert put("0").result()[0] == 200
         for member in followers:
             member.kill()
@@ -40,7 +50,7 @@ def test_a_write_that_times_out_has_a_record_before_its_outcome_is_known() -> No
         expected = [("0", "ok")] + [(key, "timeout") for key in ("a", "left", "nested")]
         wait_until(lambda: records() == expected, 30, "each write has a record")
 
-        # Only the old leader can win the election, because its log is longer.
+        # The follower cannot win an election, because its log is shorter.
         followers[0].start()
         wait_until(lambda: Request(leader.port, "GET", "/v1/keys/a").result()[0] == 200, 60,
                    "the writes are committed")

@@ -5,6 +5,7 @@ import os
 import shutil
 import subprocess
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -195,15 +196,34 @@ class Standby(unittest.TestCase):
         f = self.enterContext(Federation(eu=3, us=1))
         eu, us = f.join()
         eu.cli("snapshot", "save", f.folder + "/backup.snap")
+        # After a clean stop, each member loads the region table without needing a leader.
+        epoch = eu.get("regions")["epoch"]
         for m in eu.members:
-            m.kill()
+            eventually(lambda m=m: request(m.port, "GET", "/v1/regions").json.get("epoch") == epoch)
+        for m in eu.members:
+            m.stop()
         self.replace(f, eu, us)
+
+        def hears_us(member):
+            with contextlib.suppress(ConnectionError):
+                regions = request(member.port, "GET", "/v1/regions").json.get("regions", [])
+                return any(r["name"] == "us" and r["state"] == "up" for r in regions)
+            return False
+
+        def refuses_as_standby(member):
+            answer = request(member.port, "PUT", "/v1/config/k", dict(value=1))
+            self.assertIn(answer.status, (503, 504))
+            return b"on standby" in answer.body
+
+        # A home region waits only 2 s for the others, so delay the election until it has contact.
+        for a, b in itertools.permutations(eu.members, 2):
+            f.proxy.tell("cut", a.number, b.number)
         for m in eu.members:
             m.start()
-        for m in eu.members:
-            m.wait_ready(PATIENCE)
-        for m in eu.members:
-            self.assertEqual(request(m.port, "PUT", "/v1/config/k", dict(value=1)).status, 503)
+        eventually(lambda: all(hears_us(m) for m in eu.members))
+        f.proxy.tell("heal")
+        with ThreadPoolExecutor(len(eu.members)) as pool:
+            list(pool.map(lambda m: eventually(lambda: refuses_as_standby(m)), eu.members))
         alarm(eu, "duplicate")
         self.assertNotIn("Check the link to", eu.door.log())
 
@@ -262,8 +282,8 @@ class Standby(unittest.TestCase):
         for m in set(eu.members) - {follower}:
             f.proxy.tell("delay", m.number, follower.number, 700)
         eu.cli("region", "restamp")
+        eventually(lambda: us.get("regions")["epoch"] > epoch)
         new_epoch = us.get("regions")["epoch"]
-        self.assertGreater(new_epoch, epoch)
         eventually(lambda: request(follower.port, "GET", "/v1/regions").json["epoch"] == new_epoch)
         self.assertNotIn("standby", follower.log())
         eventually(lambda: eu.ask("PUT", "config/k", dict(value=1)).status < 300)

@@ -7,6 +7,8 @@ import pathlib
 import socket
 import unittest
 
+import pytest
+
 from lib.eureka import info
 from lib.node import Node, confman_only, wait_until
 
@@ -47,6 +49,7 @@ def count_instances(body: bytes) -> int:
 
 
 @confman_only
+@pytest.mark.check
 class EurekaLargeListTest(unittest.TestCase):
     def test_a_worker_thread_writes_the_same_instances_as_the_core_thread(self) -> None:
         with Node() as node:

@@ -7,6 +7,7 @@ import unittest
 from typing import Any
 
 from lib.node import confman_only, wait_until
+from lib.pipelined import pipelined
 from lib.vault_servers import Client, Confman
 
 POLICY = '''path "secret/data/app" { capabilities = ["read"] }
@@ -99,7 +100,7 @@ class VaultAuditTest(unittest.TestCase):
         self.root.native("POST", "seal/init", shares=1, threshold=1, renew=True)
 
         def dropped() -> bool:
-            for _ in range(200):
-                self.nobody.write("sys/unseal")
+            answers = pipelined(self.root, *[("PUT", "/v1/sys/unseal", {})] * 200)
+            self.assertEqual({status for status, _ in answers}, {200})
             return 0 < len(self.new_records()) < 200
         wait_until(dropped, 60, "records are dropped")
