@@ -76,6 +76,19 @@ class DiscoveryTest(unittest.TestCase):
         self.ask("POST", "/v1/heartbeat", dict(instance_id=one["id"]), 204)
         self.assertEqual(self.hosts("theirs"), ["127.0.0.1"])
 
+    def test_the_id_of_a_replaced_instance_does_not_reach_its_successor(self):
+        old = dict(instance_id=self.register("earlier", id="reused", ttl_s=600))
+        new = self.register("later", id="reused", ttl_s=600)
+        self.ask("POST", "/v1/heartbeat", old, 404)
+        self.ask("POST", "/v1/heartbeat", dict(old, status="critical"), 404)
+        self.ask("PUT", "/v1/maintenance", old, 404)
+        self.ask("POST", "/v1/deregister", old, 404)
+        for kind in ("maintenance", "deregister"):
+            self.ask("POST", "/v1/txn", dict(changes=[dict(old, kind=kind)]), 404)
+        self.assertEqual((self.hosts("earlier"), self.hosts("later")), ([], ["10.0.0.5"]))
+        self.ask("POST", "/v1/heartbeat", dict(instance_id=new.replace("later", "LATER")), 204)
+        self.ask("POST", "/v1/deregister", dict(instance_id=new), 204)
+
     def test_silent_and_back(self):
         one = self.register("mute", ttl_s=2)
         wait_until(lambda: not self.hosts("mute"), SECONDS, "it is out")

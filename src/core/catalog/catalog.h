@@ -728,7 +728,8 @@ struct catalog_write {
     /* One check for CATALOG_CHECK_ADD, or an array of n_checks for CATALOG_PUT. */
     const struct catalog_check *check;
     size_t n_checks;
-    struct span service; /* for CATALOG_DEREGISTER: the service name, if the client gave it */
+    /* The name of the instance's service, if the client gave it. Registrations ignore it. */
+    struct span service;
     /* True if the write must fail without a quorum instead of being accepted provisionally. */
     bool strict;
     /* For CATALOG_REGISTER: remove the existing checks that the record omits, and end
@@ -745,6 +746,10 @@ struct catalog_write {
     struct span text;
 };
 
+/* True if the write names a service, but its instance ID now belongs to a different service on that
+ * host. The instance that the client means no longer exists then. */
+bool catalog_write_would_change_other_service(const struct catalog *c,
+                                              const struct catalog_write *w, struct arena *arena);
 /* Returns the instance that the write refers to, or NULL. For CATALOG_CHECK_REMOVE and
  * CATALOG_CHECK_UPDATE, sets *check_index to the check's index. */
 const struct catalog_instance *catalog_find_instance_for_write(const struct catalog *c,

@@ -15,6 +15,16 @@ const struct catalog_instance *catalog_find_instance_for_write(const struct cata
     return w->id.len ? catalog_find_instance(agent, w->id) : agent->itself;
 }
 
+bool catalog_write_would_change_other_service(const struct catalog *c,
+                                              const struct catalog_write *w, struct arena *arena)
+{
+    size_t at;
+    if (!w->service.len || w->op == CATALOG_REGISTER || w->op == CATALOG_PUT)
+        return false;
+    const struct catalog_instance *i = catalog_find_instance_for_write(c, w, &at, arena);
+    return i && i->service && !span_equal(i->service->key, catalog_escape_name(w->service, arena));
+}
+
 struct catalog_key_parts catalog_key_parts_for_write(const struct catalog *c,
                                                      const struct catalog_write *w,
                                                      struct arena *arena)
@@ -64,6 +74,10 @@ static enum err plan_overwrite(const struct catalog_write_context *x, const stru
 enum err catalog_build_write_txn(const struct catalog_write_context *x,
                                  const struct catalog_write *w, struct txn *out)
 {
+    if (catalog_write_would_change_other_service(x->catalog, w, x->arena)) {
+        out->n_ops = out->n_compares = 0;
+        return ERR_INSTANCE_NOT_FOUND;
+    }
     switch (w->op) {
     case CATALOG_REGISTER:
         return w->anew ? plan_overwrite(x, w, out)

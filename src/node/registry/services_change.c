@@ -81,9 +81,15 @@ static enum err plan_one(struct call *call, const struct service_request *s, str
     registry_set_health_check_author(call, s->record.checks, s->record.n_checks);
     if (s->verb == SERVICE_REGISTER)
         return plan_register(n, &x, s, call->rest->change->dry_run || call->waiter.dry_run, out);
-    return s->verb == SERVICE_MAINTAIN
-               ? catalog_build_set_maintenance_txn(&x, s->id, s->on, s->text, out)
-               : catalog_build_deregister_txn(&x, s->id, out);
+    struct catalog_write w = { .op = s->verb == SERVICE_MAINTAIN ? CATALOG_MAINTAIN
+                                                                 : CATALOG_DEREGISTER,
+                               .ns = s->ns,
+                               .agent = s->agent,
+                               .id = s->id,
+                               .service = s->name,
+                               .on = s->on,
+                               .text = s->text };
+    return catalog_build_write_txn(&x, &w, out);
 }
 
 static bool is_duplicate(const struct service_changes *c, size_t at)

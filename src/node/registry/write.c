@@ -91,7 +91,8 @@ static void record_heartbeat(struct node *n, const struct catalog_write *a)
     const struct catalog *c = registry_catalog(n);
     const struct catalog_instance *i =
         c ? catalog_find_instance_for_write(c, a, &at, &n->turn) : NULL;
-    if (!i || a->op == CATALOG_DEREGISTER || a->op == CATALOG_MAINTAIN)
+    if (!i || a->op == CATALOG_DEREGISTER || a->op == CATALOG_MAINTAIN ||
+        catalog_write_would_change_other_service(c, a, &n->turn))
         return;
     for (const struct catalog_check_timer *t = i->ttl; t; t = t->next)
         if (a->op != CATALOG_CHECK_UPDATE || t->at == at)
@@ -222,7 +223,9 @@ static void run_provisional(struct call_request *request)
     struct registry_work *w = request->context;
     struct txn t = { 0 };
     enum err e = plan(w, &t);
-    if (e == ERR_INSTANCE_NOT_FOUND && w->ask.op == CATALOG_DEREGISTER && w->ask.service.len)
+    if (e == ERR_INSTANCE_NOT_FOUND && w->ask.op == CATALOG_DEREGISTER && w->ask.service.len &&
+        !catalog_write_would_change_other_service(registry_catalog(w->call->node), &w->ask,
+                                                  &w->call->arena))
         e = ERR_OK;
     if (e != ERR_OK) {
         finish(w, e);
