@@ -50,6 +50,7 @@ def count_instances(body: bytes) -> int:
 
 @confman_only
 @pytest.mark.check
+@pytest.mark.races
 class EurekaLargeListTest(unittest.TestCase):
     def test_a_worker_thread_writes_the_same_instances_as_the_core_thread(self) -> None:
         with Node() as node:
