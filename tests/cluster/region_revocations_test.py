@@ -3,6 +3,7 @@ import base64
 import contextlib
 import os
 import shutil
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -584,3 +585,22 @@ def test_a_late_marker_from_an_expelled_region_leaves_a_conflict():
         ap.cli("region", "restore", conflict["id"], "--force")
         federation.settle()
         assert [readable(r, texts) for r in (eu, us, ap)] == [["m"]] * 3
+
+
+def test_lifting_a_restriction_is_not_reported_as_a_repair():
+    with Federation(eu=1, us=1, ap=1) as federation:
+        eu, us, ap = federation.join()
+        create_key(eu, "k")
+        federation.settle()
+        with federation.without(ap):  # The markers are kept until ap has them.
+            retire_first_version(eu, "k")
+            transit(eu, "keys/k/config", min_decryption_version=1)
+            transit(eu, "keys/k/rotate")
+            eventually(lambda: read(us, "transit/keys/k")["latest_version"] == 3)
+            # A comparison exchanges markers only if the keys differ, so keep changing one.
+            with ThreadPoolExecutor(1) as pool:
+                repairs = pool.submit(lambda: [eu.cli("region", "repair", "us") for _ in range(20)])
+                while not repairs.done():
+                    put(eu, "busy")
+            assert [text for text in repairs.result() if "entries repaired: 0" not in text] == []
+            assert "repaired" not in [a["kind"] for a in eu.get("regions")["alarms"]]

@@ -355,6 +355,6 @@ enum err anti_entropy_apply_repair_command(struct region_state *s, const struct 
     region_entry_store(s, c->group, &theirs);
     if (here.there)
         conflict_add(s, c->group, &here, &theirs, "repair");
-    s->counts.repaired++;
+    s->counts.repaired += !revocation_is_regrant_marker(&theirs);
     return ERR_OK;
 }

@@ -46,6 +46,12 @@ bool region_is_revocation_marker(struct span key)
     return span_starts(key, keys_prefix(KEYS_REVOCATION));
 }
 
+bool revocation_is_regrant_marker(const struct region_entry *e)
+{
+    size_t space_at = keys_prefix(KEYS_REVOCATION).len;
+    return entry_is_marker(e) && e->key.len > space_at && (e->key.data[space_at] & REGRANTED);
+}
+
 static bool is_secret(const struct region_entry *e)
 {
     return e->space == REGION_KEY && keys_find_reserved_prefix(e->key) == KEYS_SECRET;

@@ -473,6 +473,10 @@ void failover_epoch_bump_for_new_prefixes(struct region_state *s, int64_t now_ms
 /* If e is the revocation marker of a deleted user, returns the user's name. Otherwise returns an
  * empty span. */
 struct span revocation_get_deleted_user(const struct region_state *s, const struct region_entry *e);
+/* True if `e` is a marker that records that revoked access was deliberately given again. Regions
+ * also derive such markers from the writes that they receive, so their copies can have different
+ * timestamps without any fault. */
+bool revocation_is_regrant_marker(const struct region_entry *e);
 /* Prepares a revocation marker (revocation.c) for each grant that a local write has revoked. */
 void revocation_on_local_write(struct region_state *s, const struct region_entry *before,
                                const struct region_entry *after);
