@@ -40,6 +40,8 @@ enum vault_access {
     VAULT_WRITES = 1 << 11,  /* a role needs the right to write, even for GET */
     VAULT_LOCAL = 1 << 12,   /* this member answers without asking the leader */
     VAULT_FOLDS = 1 << 13,   /* the name is taken in lower case */
+    /* The route changes no data of the home region, so it works while that region is unreachable */
+    VAULT_REGIONAL = 1 << 14,
 };
 
 #define VAULT_TOKEN_FIELDS                                                                         \

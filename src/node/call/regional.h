@@ -49,6 +49,10 @@ struct regional_hooks {
     /* Forwards a write made during a login to the home region. The reply arrives later through
      * call->waiter. */
     bool (*delegate)(struct call *call, const struct request *r);
+    /* Called before this region plans a write to confman's own data. Delays the call until this
+     * region has every write that the home region has acknowledged, and then calls go_on. Rejects
+     * the call if the home region is unavailable. Returns false if this region is the home. */
+    bool (*catch_up)(struct call *call, void (*go_on)(struct call *call));
     /* Called before a batch deletes `count` configs or flags. It may refuse the call as a mass
      * deletion. */
     bool (*deletes)(struct call *call, size_t count);

@@ -115,6 +115,7 @@ struct routing_call_state {
     struct http_answer *answer;
     bool declined; /* the response had DECLINED_HEADER */
     void (*consul_done)(struct call *call, enum err e, const struct http_answer *a);
+    void (*caught_up)(struct call *call); /* resumes a call that catches up with the home region */
     /* A write that has waited for this region to obtain its lease as home region. */
     struct request *held_write;
     struct span rest_of_command; /* the local writes of a transaction split between regions */
@@ -231,6 +232,10 @@ bool quorum_applies_to_request(const struct request *r);
 void quorum_set_requirement_for_request(struct routing_call_state *x,
                                         const struct request *r); /* r is NULL for a REST call */
 void quorum_begin_request(struct routing_call_state *x);
+
+/* ---- catch_up.c ---- */
+
+bool routing_catch_up_with_home(struct call *call, void (*resume)(struct call *call));
 
 /* ---- delegate.c ---- */
 

@@ -169,6 +169,35 @@ static bool respond_without_handler(struct vault_work *w, enum err e)
     return respond_no_route(w, e);
 }
 
+/* True if the request is meant to change data of the home region. That excludes logins, the routes
+ * that any user may call and the use of transit keys, which must work in a region that is cut off.
+ * If one of them does write such data, the home region checks the transaction's compares. */
+static bool changes_home_data(const struct vault_work *w)
+{
+    bool looks_up = w->mount.engine == VAULT_ENGINE_APPROLE && w->names.word &&
+                    strcmp(w->names.word, "lookup") == 0;
+    return w->request.method >= VAULT_POST && !looks_up &&
+           !(w->route->access & (VAULT_OPEN | VAULT_USER | VAULT_KEY_USE | VAULT_REGIONAL));
+}
+
+static void on_caught_up(struct call *call)
+{
+    struct vault_work *w = call_vault(call);
+    w->caught_up = true;
+    call_resume(&w->pipeline);
+}
+
+/* A write is planned in the region that receives it, so that region first catches up with the home
+ * region. Compares alone are not enough. A handler that finds nothing to delete in an outdated copy
+ * would report success without sending any transaction, and it would miss a new setting such as
+ * cas_required. */
+static bool catch_up_with_home(struct vault_work *w)
+{
+    if (w->node->machine.regions && !w->caught_up && !w->begun && changes_home_data(w))
+        w->waits = w->node->subsystems.hooks->regions->catch_up(w->call, on_caught_up);
+    return !w->waits;
+}
+
 static bool dispatch_request(struct vault_work *w)
 {
     const struct vault_route *judged = w->route;
@@ -194,9 +223,11 @@ static bool dispatch_request(struct vault_work *w)
         return false;
     if (!w->in)
         return VAULT_BAD(w, "%s", why);
+    if (w->err != ERR_OK || !catch_up_with_home(w))
+        return false;
     vault_reset_null_settings(w->route, w->request.method, given, w->in);
     w->judged = true;
-    return w->err == ERR_OK && check_final_slash(w) && handlers[w->route->op](w);
+    return check_final_slash(w) && handlers[w->route->op](w);
 }
 
 /* ---- passes ---- */

@@ -1,0 +1,116 @@
+/* Brings this region up to date with the home region before it plans a write. Vault's API needs
+ * this, because its requests cannot be forwarded: only the region that issued a Vault token can
+ * check it.
+ *
+ * This member makes a small read with the consistency level "home". The session token of the
+ * response covers every write that the home region has acknowledged, and the call waits until those
+ * writes are applied here. This is the equivalent of a read index between regions. */
+#include "node/routing/routing_int.h"
+
+static struct region_key_placement home_placement(const struct node *n)
+{
+    return region_get_key_placement(n->machine.regions, HOME_KEY);
+}
+
+static void reject(struct call *call, enum err e)
+{
+    if (routing_reject_on_standby(call, e))
+        return;
+    call->node->metrics.region_writes_fenced += e == ERR_REGION_FENCED;
+    if (e == ERR_REGION_UNREACHABLE)
+        routing_reject_call(call, e, "region %.*s", TEXT(call->regional->target));
+    else
+        call_end(call, e);
+}
+
+/* ---- outside the home region ---- */
+
+static void on_replicated(struct routing_call_state *x)
+{
+    if (session_is_caught_up(x))
+        x->caught_up(x->call);
+    else
+        reject(x->call, ERR_REGION_UNREACHABLE);
+}
+
+/* A 404 is as good as a 200, because only the session token matters. After any failure, even a
+ * timeout, the client can be told that nothing was written. */
+static void on_home_response(struct routing_call_state *x)
+{
+    x->answerer = SPAN_NONE;
+    if (x->answer && (x->answer->status == 200 || x->answer->status == 404))
+        routing_wait_until(x, session_is_caught_up, FORWARD_MS, on_replicated);
+    else if (x->answer)
+        routing_reject_call(x->call, ERR_REGION_UNREACHABLE, "region %.*s responded with %d: %.*s",
+                            TEXT(x->target), x->answer->status, TEXT(x->answer->body));
+    else
+        reject(x->call, ERR_REGION_UNREACHABLE);
+}
+
+/* The read is made as root, because the holder of a Vault token need not be a user of the home
+ * region. The client never sees what was read. Every release with regions serves this route. */
+static void read_from_home(struct routing_call_state *x, struct span home)
+{
+    const struct http_request read = { .method = SPAN("GET"),
+                                       .path = SPAN("/v1/environments/default"),
+                                       .query = SPAN("consistency=home") };
+    struct node *n = x->call->node;
+    if (n->state.federation->n_forwarded >= CALLS_MAX) {
+        call_end(x->call, ERR_TOO_MANY_REQUESTS);
+        return;
+    }
+    session_record_accessed_key_range(x, HOME_KEY, SPAN_NONE);
+    x->key = SPAN_NONE; /* a call with a key could be forwarded */
+    x->target = arena_copy(&x->call->arena, home);
+    x->answered = on_home_response;
+    forward_request_to_region(x, &read, auth_enabled(n->machine.auth) ? SPAN("root") : SPAN_NONE,
+                              FORWARD_MS);
+}
+
+/* ---- in any region ---- */
+
+/* Returns ERR_OK if this region's own copy is the authoritative one. */
+static enum err check_is_home(const struct node *n)
+{
+    struct region_key_placement place = home_placement(n);
+    if (place.kind != REGION_HOME)
+        return ERR_OK;
+    if (place.may == REGION_ELSEWHERE)
+        return ERR_REGION_ELSEWHERE;
+    if (place.may == REGION_ABSENT)
+        return ERR_REGION_ABSENT;
+    if (place.may == REGION_MOVING)
+        return ERR_REGION_MOVING;
+    if (place.may == REGION_JOINING || region_is_on_standby(n))
+        return ERR_REGION_JOINING;
+    return region_home_lease_state(n) == REGION_LEASE_HELD ? ERR_OK : ERR_REGION_FENCED;
+}
+
+/* False while this region waits for its lease, which is briefly missing after a restart or a move
+ * of the home. */
+static bool lease_is_decided(struct routing_call_state *x)
+{
+    return check_is_home(x->call->node) != ERR_REGION_FENCED ||
+           region_home_lease_state(x->call->node) != REGION_LEASE_AWAITED;
+}
+
+static void on_lease_decided(struct routing_call_state *x)
+{
+    enum err e = check_is_home(x->call->node);
+    if (e == ERR_OK)
+        x->caught_up(x->call);
+    else if (e == ERR_REGION_ELSEWHERE)
+        read_from_home(x, home_placement(x->call->node).home);
+    else
+        reject(x->call, e);
+}
+
+bool routing_catch_up_with_home(struct call *call, void (*resume)(struct call *call))
+{
+    if (check_is_home(call->node) == ERR_OK || call->waiter.dry_run)
+        return false;
+    struct routing_call_state *x = routing_get_call_state(call);
+    x->caught_up = resume;
+    routing_wait_until(x, lease_is_decided, MOVE_WAIT_MS, on_lease_decided);
+    return true;
+}

@@ -1,0 +1,128 @@
+"""A write is never judged by an outdated copy of the home region's data. In particular, a region
+does not report success because its own copy has nothing to change."""
+import contextlib
+import itertools
+import json
+import re
+import unittest
+
+import pytest
+
+from lib import routes
+from lib.node import confman_only
+from lib.region_secrets import TEXT, decrypts, encrypt, vault
+from lib.regions import Federation, eventually
+from lib.route_client import Client, substitute
+from lib.routes import Selection, label
+
+# Writes that concern only the region that receives them, or that every region may make.
+REGIONAL = Selection(
+    rest="KEY SINK REGIONS?(_ACTION)? CONFLICT CLUSTER_(CHANGE|JOIN) JOIN_TOKENS? QUOTA.* "
+         "LOG(IN|OUT).* REGISTER HEARTBEAT DEREGISTER MAINTENANCE SEAL_ACTION "
+         "MESH_(ADMIT|CERTIFICATE)",
+    etcd="/kv/compaction .*/lease/.* /cluster/.* /maintenance/.* /lock/.* /election/.* "
+         "/auth/(enable|disable|authenticate)",
+    vault="INIT (UN)?SEAL AUDIT REKEY LEASE .*WRAP CUBBYHOLE .*_LOGIN .*_TIDY "
+          "(TOKEN|ACCESSOR)_(RENEW|REVOKE|CREATE).* .*_ORPHAN CREATE_BY_ROLE "
+          "TRANSIT_(ENCRYPT|DATAKEY)",
+    consul=".*", eureka=".*")
+# The writes that are refused with another status than 503. MCP reports errors with 200, and etcd's
+# API does not forward. The test's regions have no cluster CA.
+REFUSED = re.compile("region_(unreachable|elsewhere|mixed)|another region is the home|cluster_ca_")
+
+
+def client_of(test, region):
+    region.door.ports = dict(rest=region.door.port, vault=region.vault)
+    return test.enterContext(contextlib.closing(Client(region.door, {})))
+
+
+def is_connected(region, other):
+    return any(r["name"] == other.name and r["connected"] for r in region.get("regions")["regions"])
+
+
+def prepare(home, one, number):
+    """Sends the row's `first` requests to the home region, and returns its placeholders."""
+    name = "app.k%d" % number
+    words = dict(t=name, p="app.", n=number, k=routes.b64("confman/config/prod/" + name),
+                 r=home.root("GET", "/v1/status")["revision"])
+    for method, path, body in one.first:
+        result = home.http("root", method, *substitute([path, body], words), one.protocol).read()
+        assert result.status < 300, (label(one), result)
+        if '"id"' in result.text:
+            words["id"] = json.loads(result.text)["id"]
+    return words
+
+
+@confman_only
+class StaleCopy(unittest.TestCase):
+    def call(self, region, path, method="POST", **body):
+        answer = vault(region, path, method, **body)
+        self.assertLess(answer.status, 300, (path, answer))
+        return answer.json["data"] if answer.body else None
+
+    def test_a_vault_write_sees_what_the_home_has_just_acknowledged(self):
+        both = self.enterContext(Federation(eu=1, us=1))
+        eu, us = both.join()
+        self.call(eu, "auth/approle/role/app")
+        self.call(eu, "secret/data/first", data=dict(a="1"))
+        both.settle()
+        both.proxy.tell("delay", eu.door.number, us.door.number, 150)
+
+        self.call(eu, "secret/data/db", data=dict(a="1"))
+        self.call(us, "secret/metadata/db", "DELETE")
+        self.assertEqual(vault(eu, "secret/metadata/db", "GET").status, 404)
+
+        self.call(eu, "sys/auth/staff", type="userpass")
+        self.call(us, "sys/auth/staff", "DELETE")
+        self.assertNotIn("staff/", self.call(eu, "sys/auth", "GET"))
+
+        secret_id = self.call(eu, "auth/approle/role/app/secret-id")["secret_id"]
+        self.call(us, "auth/approle/role/app/secret-id/destroy", secret_id=secret_id)
+        self.assertEqual(vault(eu, "auth/approle/role/app/secret-id", "LIST").status, 404)
+
+        self.call(eu, "secret/config", cas_required=True)
+        refused = vault(us, "secret/data/new", data=dict(a="1"))
+        self.assertIn("check-and-set parameter required", refused.json["errors"][0])
+
+        self.call(us, "secret/metadata/never-written", "DELETE")
+
+    @pytest.mark.check
+    def test_no_route_reports_success_without_the_home(self):
+        both = self.enterContext(Federation(eu=1, us=1))
+        eu, us = both.join()
+        home, away = client_of(self, eu), client_of(self, us)
+        for path in ("environments/prod", "roles/read", "roles/some", "users/some"):
+            eu.do("PUT", path, dict(roles=[]) if path.startswith("users") else {})
+        for path in ("mounts/kv", "auth/jwt", "auth/kubernetes"):
+            self.call(eu, "sys/" + path, type=path.split("/")[1])
+        self.call(eu, "team/data/first", data=dict(a="1"))
+        eu.do("POST", "mesh/init", {})
+        text = encrypt(eu, "old-key")
+        both.settle()
+        wrong, numbers = [], itertools.count()
+        with both.without(us):
+            eventually(lambda: not is_connected(us, eu))
+            for one in routes.ROWS:
+                if not routes.writes(one) or one in REGIONAL:
+                    continue
+                answer = away.request(one, "root", prepare(home, one, next(numbers)))
+                if answer.status != 503 and not REFUSED.search(answer.text):
+                    wrong.append("%s: %s" % (label(one), answer))
+            self.assertEqual(wrong, [], "\n".join(wrong))
+
+            # Tokens and transit keys remain usable.
+            self.assertTrue(decrypts(us, *text))
+            self.call(us, "transit/encrypt/old-key", plaintext=TEXT)
+            token = vault(us, "auth/token/create-orphan").json["auth"]
+            self.call(us, "auth/token/revoke-accessor", accessor=token["accessor"])
+
+    @pytest.mark.check
+    def test_a_fenced_home_refuses_to_delete_what_it_does_not_have(self):
+        three = self.enterContext(Federation(["--region-failover-seconds=3"], eu=1, us=1, ap=1))
+        eu = three.join()[0]
+        self.call(eu, "secret/data/first", data=dict(a="1"))
+        eventually(lambda: all(r.count("confman/failover") for r in three.regions))
+        with three.without(eu):
+            eventually(lambda: eu.door.metrics()["confman_region_fenced"] == 1)
+            answer = vault(eu, "secret/metadata/db", "DELETE")
+            self.assertEqual(answer.status, 503, answer)
