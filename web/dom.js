@@ -82,6 +82,12 @@ export const sentence = (text) =>
     .replace(/[^.?!…]$/, "$&.");
 
 /**
+ * The message of an error and its details, without repetitions.
+ * @type {(e: any) => string[]}
+ */
+export const explain = (e) => [...new Set([e.message, ...(e.faults || [])])];
+
+/**
  * A modal dialog. If submit throws, the dialog shows the message and stays open. Resolves with
  * submit's result, or undefined if it was cancelled. other is a second way to end it; begun gets
  * both buttons; a sheet stands where the drawer does.
@@ -133,8 +139,12 @@ export function dialog(of) {
         result = (await how()) ?? true;
         node.close();
       } catch (e) {
-        const faults = (e.faults || []).map((x) => h("li", {}, x));
-        refill(problem, e.message, faults.length > 0 && h("ul", {}, faults));
+        const listed = [...node.querySelectorAll(".verdicts li")].map((x) => x.textContent);
+        const [first = "This was refused for the reason shown above.", ...more] = explain(e).filter(
+          (x) => !listed.includes(x),
+        );
+        const items = more.map((x) => h("li", {}, x));
+        refill(problem, first, items.length > 0 && h("ul", {}, items));
         problem.hidden = Boolean(e.shown);
       } finally {
         busy = false;
@@ -229,12 +239,10 @@ export function complain(e) {
   const place = ["dialog[open] .stack", ".drawer > .stack", "main"]
     .map((x) => document.querySelector(x))
     .find(Boolean);
-  const errors = e.body?.errors || [];
-  const details = errors.map((x) => sentence(typeof x === "string" ? x.trim() : x.detail));
   const line = h(
     "div",
     { class: "problem alert with", role: "alert" },
-    h("span", { class: "grow" }, [...new Set([e.message, ...details])].join("\n")),
+    h("span", { class: "grow" }, explain(e).join("\n")),
     button("Dismiss", () => line.remove(), { class: "small" }),
   );
   place.querySelector(".alert")?.remove();

@@ -19,6 +19,10 @@ const VIEW_OF_CHECK = {
   regions: { view: "regions", action: "See regions" },
   guards: { view: "rules", action: "See guards" },
 };
+const QUORUM_RUNBOOK = {
+  href: "manual.html?page=runbooks/lost-quorum.md",
+  action: "Open the runbook",
+};
 
 /** @type {(f: Finding) => Problem} */
 function toProblem(f) {
@@ -30,6 +34,7 @@ function toProblem(f) {
     since: f.since,
     about: f.check,
     ...(where && { ...where, href: `#/${where.view}` }),
+    ...(f.check === "quorum" && QUORUM_RUNBOOK),
   };
 }
 

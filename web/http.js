@@ -1,5 +1,6 @@
 // Requests as whoever has signed in. The session is a cookie that scripts cannot read.
-import { h, button, field, dialog, sentence } from "./dom.js";
+import { h, button, field, dialog } from "./dom.js";
+import { faultsOf, messageOf } from "./refusal.js";
 
 /** @type {{user: string | null, authentication: boolean, admin: boolean, roles: any[]}} */
 let me = { user: null, authentication: false, admin: true, roles: [] };
@@ -22,10 +23,11 @@ function remember(next) {
 
 export class Refused extends Error {
   constructor(status, body) {
-    super(sentence(body?.detail || body?.message || `the server answered ${status}`));
+    super(messageOf(status, body));
     this.status = status;
     this.code = body && body.code;
     this.body = body;
+    this.faults = faultsOf(this);
   }
 }
 

@@ -5,6 +5,7 @@ import { comeBack, login, logout, onAge, onSession, refresh, renew, who } from "
 import { drawNavigation, side, tabbar } from "./navigation.js";
 import { empty, facts, phone } from "./parts.js";
 import { reconnect } from "./stream.js";
+import { discardAllUnsaved } from "./unsaved.js";
 import { View } from "./view.js";
 import { VIEWS } from "./views.js";
 
@@ -65,8 +66,15 @@ addEventListener(
   () => history.state?.first && history.pushState({ first: false }, ""),
 );
 
+async function signOut() {
+  await logout();
+  discardAllUnsaved();
+  sessionStorage.clear(); // holds the context that was typed to try a flag
+  await refresh();
+}
+
 async function session() {
-  if (signedInUser()) await logout().then(refresh).catch(complain);
+  if (signedInUser()) await signOut().catch(complain);
   else if (who().authentication) await login("");
   else location.hash = "#/access";
 }

@@ -59,6 +59,8 @@ const noteRow = (p) =>
     p.href && link(p.action, p.href, "button"),
   );
 
+const lacksQuorum = () => health.report?.findings.some((f) => f.check === "quorum");
+
 function memberState({ id }) {
   const x = health.report?.members.find((y) => y.id === id);
   if (!x || x.state === "unknown") return ["idle", "not checked"];
@@ -67,34 +69,36 @@ function memberState({ id }) {
   const found = (check) => findings.some((f) => f.check === check && f.member === x.name);
   if (found("lag")) return ["warn", `${count(x.lag)} entries behind`];
   // A member that is cut off from the leader has a lag of 0 if it knows of no newer entries.
-  if (findings.some((f) => f.check === "quorum")) return ["warn", "up, no quorum"];
+  if (lacksQuorum()) return ["warn", "up, no quorum"];
   if (found("members")) return ["warn", "up, with a connection problem"];
   return ["good", x.role !== "voter" ? x.role : x.lag === undefined ? "up" : "in sync"];
+}
+
+function clientsState(tone) {
+  // Without a quorum, this member knows neither the newest revision nor all the clients.
+  if (lacksQuorum()) return ["warn", "unknown without a quorum"];
+  const { clients, counts } = health.clients,
+    behind = counts.behind + counts.failed;
+  if (!clients.length) return [tone, mayAll() ? "none subscribed" : "none that you can see"];
+  return [
+    tone === "good" && !counts.running ? "idle" : tone,
+    `${count(counts.running)} up to date`,
+    behind > 0 && `${count(behind)} behind`,
+  ];
 }
 
 function checked() {
   const row = (name, tone, text, more) =>
     h("li", {}, state(tone), cut(name, "environment"), cut(text, "grow"), hint(more));
   const toneOf = (about) => health.problems.find((p) => p.about === about)?.tone || "good";
-  const end = m.now("confman_certificate_end_seconds"),
-    counts = health.clients?.counts;
+  const end = m.now("confman_certificate_end_seconds");
   return h(
     "ul",
     { class: "rows" },
     health.cluster?.members.map((x) =>
       row(x.name || x.id, ...memberState(x), x.self && "this member"),
     ),
-    counts &&
-      row(
-        "Clients",
-        toneOf("clients"),
-        health.clients.clients.length
-          ? `${count(counts.running)} up to date`
-          : mayAll()
-            ? "none subscribed"
-            : "none that you can see",
-        counts.behind + counts.failed > 0 && `${count(counts.behind + counts.failed)} behind`,
-      ),
+    health.clients?.counts && row("Clients", ...clientsState(toneOf("clients"))),
     m.now("confman_disk_free_bytes") !== undefined && [
       row(
         "Store",

@@ -3,23 +3,12 @@
 import { kindsOf, requireCurrent, whole } from "./batch.js";
 import { clientsOf } from "./deliveries.js";
 import { valueDiff } from "./diff.js";
-import {
-  h,
-  button,
-  clock,
-  complain,
-  count,
-  dialog,
-  field,
-  note,
-  plural,
-  refill,
-  sentence,
-} from "./dom.js";
+import { h, button, clock, complain, count, dialog, field, note, plural, refill } from "./dom.js";
 import { recheck } from "./health.js";
 import { call, find, queryOf } from "./http.js";
 import { checkbox, hint, input, select, verdict } from "./parts.js";
 import { affectsOthers, demanding, reachSentences, reachVerdicts } from "./reach.js";
+import { faultsOf, placedFaults } from "./refusal.js";
 import { can } from "./rights.js";
 import { urlOf } from "./store.js";
 
@@ -67,27 +56,6 @@ const transact = (items, query, reason) =>
     change_log: reason || undefined,
   });
 
-/** The faults that a refusal names, each as a sentence with its place. */
-export function placedFaults(e) {
-  const all = e.body?.errors || [];
-  const several = new Set(all.map((x) => `${x.environment}/${x.key}`)).size > 1;
-  return all.map((x) => {
-    const detail = x.message || x.detail;
-    const inner =
-      x.pointer?.startsWith("/changes/") &&
-      !x.key &&
-      (detail.match(/^(\/\S*): (.*)/s) || [0, "", detail]);
-    const [, pointer = "", why] = inner || [0, x.pointer, detail];
-    const name = pointer.slice(1);
-    const text = !name
-      ? sentence(why)
-      : /^(it|must) /.test(why)
-        ? `${name} ${why.replace(/^it /, "")}.`
-        : `${name}: ${why}.`;
-    return { pointer, text: several && x.key ? `${x.key} in ${x.environment}: ${text}` : text };
-  });
-}
-export const faultsOf = (e) => placedFaults(e).map((x) => x.text);
 export const withFaults = (e) =>
   Promise.reject(Object.assign(e, { faults: [...faultsOf(e), ...reachSentences(e.body)] }));
 
@@ -346,6 +314,7 @@ export function review({
   const whenField = field("When", when),
     howField = field("How", how),
     options = h("div", { class: "fields" }, whenField, howField);
+  const passed = verdict("good", "It passes all checks.");
   const consent = {},
     clients = large ? [] : audience(items);
   const tone = ["Publish", "Import", "Add", "Switch on"].includes(verb) ? "primary" : "danger";
@@ -433,7 +402,7 @@ export function review({
     const [waiver, offer] = WAIVERS[e?.code] || [];
     refill(
       verdicts,
-      e ? reasonsOf(e).map((x) => verdict("bad", x)) : verdict("good", "It passes all checks."),
+      e ? reasonsOf(e).map((x) => verdict("bad", x)) : passed,
       reachVerdicts(reach, writtenBy(items)),
       lines,
       e?.code === "guard_rollout" && total === 1 && items.filter(lacksBase).map(baseOffer),
@@ -450,7 +419,19 @@ export function review({
     label();
     Promise.resolve(clients).then((more) => verdicts.append(...more.filter(Boolean)));
   }
+  function requireUnchanged() {
+    try {
+      check?.();
+    } catch (e) {
+      passed.remove();
+      throw e;
+    }
+  }
   async function refused(e) {
+    // The checks are out of date, for example because somebody has added a guard. They also run
+    // again after the rollout dialog is cancelled, because that dialog may have shown a refusal.
+    if (e.shown || (e.status < 500 && ![401, 412].includes(e.status))) await (judging = judge());
+    if (!e.shown) passed.remove();
     if (e.status !== 412) return withFaults(e);
     const text = await rebase(items);
     draw();
@@ -478,7 +459,7 @@ export function review({
   async function submit() {
     const seen = changes.textContent + go.textContent;
     await judging;
-    check?.();
+    requireUnchanged();
     if (go.disabled || seen !== changes.textContent + go.textContent)
       throw new Error("Read the results of the checks first.");
     const reason = why.value.trim(),
@@ -490,7 +471,8 @@ export function review({
         .catch(refused);
     if (!atField.hidden)
       return time > Date.now() ? propose(time) : atField.refuse("Choose a time in the future.");
-    if (large) await requireCurrent(plan, bulk, scope).catch(withFaults);
+    if (large)
+      await requireCurrent(plan, bulk, scope).catch((e) => (passed.remove(), withFaults(e)));
     const answer = await send({ ...consent, wait: large ? "false" : "" }, reason).catch(refused);
     const done = await whole(answer ?? {}, (text) => refill(verdicts, verdict("idle", text)));
     const version = total === 1 && done.items?.[0]?.version;
@@ -523,7 +505,7 @@ export function review({
         ),
       total > 3 ? [form, changes] : [changes, form],
     ],
-    other: { action: "Save as draft", submit: () => (check?.(), propose()) },
+    other: { action: "Save as draft", submit: () => (requireUnchanged(), propose()) },
     begun(...buttons) {
       [go, second] = buttons;
       label();

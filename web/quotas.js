@@ -14,7 +14,6 @@ import {
   rowButton,
   table,
 } from "./parts.js";
-import { faultsOf } from "./publish.js";
 import { mayAll } from "./rights.js";
 
 const textOf = (x) => (typeof x === "string" ? x : `base64 ${x.base64}`);
@@ -100,11 +99,7 @@ async function ask(q) {
         rate: value(rate),
         burst: value(burst),
       };
-      try {
-        await call("PUT", pathOf(user, name.value), body);
-      } catch (e) {
-        throw Object.assign(e, { faults: faultsOf(e) });
-      }
+      await call("PUT", pathOf(user, name.value), body);
       note("The quota is saved.");
     },
   });

@@ -1,5 +1,5 @@
 // The dialog that starts a rollout, with a preview of the clients that each wave would reach.
-import { h, debounced, dialog, field, note, plural, refill, sentence } from "./dom.js";
+import { h, debounced, dialog, explain, field, note, plural, refill } from "./dom.js";
 import { call, queryOf } from "./http.js";
 import { checkbox, hint, input, select, verdict } from "./parts.js";
 import { consentFor } from "./publish.js";
@@ -75,11 +75,11 @@ export function startRollout(what, { confirm, force } = {}) {
     try {
       shown = preview(await call("POST", url("true"), plan()));
     } catch (e) {
-      const { message, body } = /** @type {any} */ (e);
+      const { body } = /** @type {any} */ (e);
       const waiver = consentFor(e),
         waive = () => ((consent[waiver] = true), look());
       shown = [
-        verdict("bad", sentence(message)),
+        explain(e).map((x) => verdict("bad", x)),
         reachVerdicts(body),
         waiver in consent && h("li", {}, checkbox("Delete it anyway", false, waive)),
       ];

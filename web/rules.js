@@ -32,7 +32,8 @@ import {
   select,
   verdict,
 } from "./parts.js";
-import { faultsOf, placedFaults, withFaults } from "./publish.js";
+import { withFaults } from "./publish.js";
+import { faultsOf, placedFaults } from "./refusal.js";
 import { may, mayBelow } from "./rights.js";
 import { escapePath } from "./store.js";
 import { keepUnsaved, unsaved } from "./unsaved.js";
@@ -194,7 +195,7 @@ function guardForm(text, stored, names, edited) {
           "p",
           { class: "hint" },
           "Without this, raw writes through etcd's API bypass the guard. " +
-            "With it, they need the override permission.",
+            "With it, they need the role root or the override permission.",
         ),
       ),
       h(

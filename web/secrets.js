@@ -52,6 +52,7 @@ const RANDOM_BYTES = 24;
 const urlOf = (path, query) => `/v1/secrets/${escapePath(path)}?${queryOf(query)}`;
 const isDeleted = (v) => v.deleted_at_ms && v.deleted_at_ms <= Date.now();
 const isReadable = (v) => !v.destroyed && !isDeleted(v);
+const isPadded = (text) => text !== text.trim();
 const randomText = () =>
   btoa(String.fromCharCode(...crypto.getRandomValues(new Uint8Array(RANDOM_BYTES))))
     .replace(/\+/g, "-")
@@ -92,6 +93,7 @@ function fieldRow(oldName, oldValue) {
   );
   return Object.assign(node, {
     nameField,
+    oldName,
     entry: () => [name.value, entered()],
   });
 }
@@ -124,9 +126,14 @@ async function write(namespace, path, version, old) {
     submit() {
       const data = new Map();
       if (!name.value || name.value.endsWith("/")) nameField.refuse("A secret needs a path.");
+      // Lists do not show such spaces. Names that are already stored may keep them.
+      if (!version && name.value.split("/").some(isPadded))
+        nameField.refuse("Remove the spaces at the start or end of the path, or next to a slash.");
       for (const row of rows.children) {
         const [key, value] = row.entry();
         if (!key && value) row.nameField.refuse("This value needs a name.");
+        if (key !== row.oldName && isPadded(key))
+          row.nameField.refuse("Remove the spaces at the start or end of the name.");
         if (data.has(key)) row.nameField.refuse(`${key} appears twice.`);
         if (key) data.set(key, value);
       }

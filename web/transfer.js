@@ -3,7 +3,8 @@ import { h, dialog, field, orStay } from "./dom.js";
 import { withInherited } from "./environments.js";
 import { call, documentWithoutSecrets, queryOf, textFrom } from "./http.js";
 import { checkbox, hint, input, select } from "./parts.js";
-import { faultsOf, review } from "./publish.js";
+import { review } from "./publish.js";
+import { faultsOf } from "./refusal.js";
 
 const FORMATS = [
   ["yaml", "YAML"],

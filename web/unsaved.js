@@ -2,8 +2,10 @@
 // secrets.
 import { exact, who } from "./http.js";
 
+const PREFIX = "confman.unsaved.";
+
 /** @type {(id: string[]) => string} */
-const keyOf = (id) => `confman.unsaved.${JSON.stringify([who().user, ...id])}`;
+const keyOf = (id) => `${PREFIX}${JSON.stringify([who().user, ...id])}`;
 
 /**
  * Edits that do not fit in the browser's storage. They are lost on a reload.
@@ -29,3 +31,10 @@ export const keepUnsaved = (id, edit) => {
     overflow.set(keyOf(id), edit);
   }
 };
+
+/** Discards the edits of all users. They contain values, which must not outlast a sign-out. */
+export function discardAllUnsaved() {
+  overflow.clear();
+  for (const key of Object.keys(localStorage))
+    if (key.startsWith(PREFIX)) localStorage.removeItem(key);
+}

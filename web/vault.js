@@ -1,5 +1,5 @@
 // The Vault view: ACL policies, which can be edited here, and the mounts.
-import { h, dialog, field, note, complain, plural, sentence } from "./dom.js";
+import { h, dialog, field, note, complain, plural } from "./dom.js";
 import { call } from "./http.js";
 import {
   head,
@@ -22,13 +22,7 @@ const EXAMPLE = 'path "secret/data/shop/*" {\n  capabilities = ["read"]\n}\n';
  * @type {(method: string, path: string, body?: any) => Promise<any>}
  */
 const ask = (method, path, body) =>
-  call(method, `/v1/vault/sys/${path}`, body).then(
-    (answer) => answer?.data,
-    (e) => {
-      if (e.body?.errors?.[0]) e.message = sentence(e.body.errors[0].trim());
-      throw e;
-    },
-  );
+  call(method, `/v1/vault/sys/${path}`, body).then((answer) => answer?.data);
 
 /** @type {(name: string) => string} */
 const policyPath = (name) => `policies/acl/${encodeURIComponent(name)}`;

@@ -141,6 +141,21 @@ module.exports = {
     await close(page);
   },
 
+  async views_leave_no_values_in_the_browser_after_signing_out() {
+    const page = await openShop("root", "#/configs");
+    const stored = () => page.evaluate(() => JSON.stringify([localStorage, sessionStorage]));
+    await page.hit("New config");
+    await page.enter("Key", "private/key");
+    await page.hit("Cancel");
+    await page.evaluate(() => sessionStorage.setItem("confman.trial", '{"email":"private"}'));
+    assert.match(await stored(), /private\/key/);
+    await page.hit("root: sign out");
+    await page.getByRole("dialog", { name: "Sign in" }).waitFor();
+    assert.doesNotMatch(await stored(), /private/);
+    assert.match(await stored(), /confman\.theme/);
+    await close(page);
+  },
+
   async views_show_no_false_problem_after_signing_in() {
     const page = await openShop("root");
     await page.see("Reads and writes work.");

@@ -58,6 +58,12 @@ module.exports = {
     try {
       await page.see("up, no quorum");
       assert.equal(await inSync.count(), 0);
+      await page.see("unknown without a quorum");
+      const runbook = page.getByRole("link", { name: "Open the runbook" }).first();
+      const manual = await page.context().newPage();
+      await manual.goto(await runbook.evaluate((x) => x.href));
+      await manual.getByRole("heading", { name: "The quorum is lost" }).waitFor();
+      await manual.close();
     } finally {
       for (const m of frozen) process.kill(m.pid, "SIGCONT");
     }

@@ -54,6 +54,43 @@ module.exports = {
     await close(page);
   },
 
+  async a_guard_added_during_the_review_is_shown_once() {
+    await put("late/limit", 1);
+    const page = await reviewed("late/limit", "2");
+    await api("PUT", "guards/late/", { approvals: 1 });
+    await page.hit("Publish");
+    await page.locator("dialog .problem").waitFor();
+    const text = await page.getByRole("dialog").innerText();
+    assert.strictEqual(text.match(/A guard asks for approvals/g).length, 1, text);
+    assert.strictEqual(text.match(/requires 1 approval/g).length, 1, text);
+    assert.doesNotMatch(text, /passes all checks/);
+    assert.strictEqual(await page.getByRole("button", { name: "Publish" }).count(), 0);
+    await page.hit("Propose");
+    await page.see(/Draft \d+ is proposed/);
+    assert.strictEqual((await read("late/limit")).value, 1);
+    const { items } = await api("GET", "drafts");
+    await api("DELETE", `drafts/${items.find((x) => x.title.includes("late/limit")).id}`);
+    await api("DELETE", "guards/late/");
+    await close(page);
+  },
+
+  async a_conflict_in_the_rollout_dialog_is_explained_once() {
+    await put("raced/limit", 1);
+    const page = await reviewed("raced/limit", "2");
+    await page.choose("How", "In waves");
+    await put("raced/limit", 3);
+    await page.hit("Roll out…");
+    await page.see("Somebody changed this meanwhile.");
+    await page.hit("Start");
+    await page.see("refused for the reason shown above");
+    const text = await page.getByRole("dialog", { name: "Roll out in waves" }).innerText();
+    assert.strictEqual(text.match(/Somebody changed/g).length, 1, text);
+    assert.doesNotMatch(text, /if_version|\/changes/);
+    await page.hit("Cancel");
+    await page.see("anonymous published version 2");
+    await close(page);
+  },
+
   async at_a_time() {
     await put("later/limit", 1);
     const page = await reviewed("later/limit", "2");

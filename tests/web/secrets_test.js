@@ -31,9 +31,17 @@ module.exports = {
       await page.hit("Unseal");
     }
     await page.hit("New secret");
-    await page.enter("Path", "db/main");
-    await page.enter("Name", "password");
+    await page.enter("Name", " password");
     await page.enter("Value", "correct horse");
+    for (const path of ["db/main ", "db /main"]) {
+      await page.enter("Path", path);
+      await page.hit("Store");
+      await page.see("Remove the spaces at the start or end of the path");
+    }
+    await page.enter("Path", "db/main");
+    await page.hit("Store");
+    await page.see("Remove the spaces at the start or end of the name");
+    await page.enter("Name", "password");
     await accessible(page);
     await page.hit("Store");
     await row(page, "db/main").waitFor();
@@ -91,6 +99,10 @@ module.exports = {
     const users = page.getByRole("link", { name: /^uses\// });
     await becomes(() => users.allTextContents(), ["uses/field", "uses/nested"]);
     await accessible(page);
+    for (const name of ["Delete version 4", "Delete"]) await page.hit(name);
+    await page.see("Other objects refer to it. Change them first.");
+    await page.locator("dialog .problem li", { hasText: "uses/field" }).waitFor();
+    await page.hit("Cancel");
     await page.hit("uses/field", "link");
     await page.see("in default, version 1");
     await page.keyboard.press("Escape");

@@ -1,0 +1,71 @@
+// Turns the server's error responses into sentences for people who use the web UI.
+import { sentence } from "./dom.js";
+
+/**
+ * The server words its errors for API clients. These phrases name fields and query parameters,
+ * which a user of the web UI neither sees nor sets.
+ * @type {[RegExp, string][]}
+ */
+const REWORDINGS = [
+  [/^\/changes\/\d+: /, ""],
+  [/: see errors; change them first, or force the change with force=true$/, ". Change them first"],
+  [/: see errors; register one, or force the write$/, ". Register one first"],
+  [/: see errors$/, ""],
+  [/[,;:] (or use |to delete it anyway, use \?)?force=true\b.*$/, ""],
+  [
+    /it has another version than if_version$/,
+    "somebody changed this meanwhile. Review the change again",
+  ],
+];
+
+/** @param {string} text */
+const reworded = (text) => REWORDINGS.reduce((t, [from, to]) => t.replace(from, to), text.trim());
+
+/**
+ * The entries of the field "errors". In Vault's API, they are plain strings.
+ * @type {(body: any) => any[]}
+ */
+const errorsOf = (body) =>
+  (body?.errors || []).map((/** @type {any} */ x) =>
+    typeof x === "string" ? { detail: x } : { ...x, detail: x.message || x.detail || "" },
+  );
+
+/**
+ * The validation errors of a refused request, each as a sentence with its JSON pointer.
+ * @type {(e: any) => {pointer: string, text: string}[]}
+ */
+export function placedFaults(e) {
+  const all = errorsOf(e.body);
+  const several = new Set(all.map((x) => `${x.environment}/${x.key}`)).size > 1;
+  return all.map((x) => {
+    const detail = reworded(x.detail);
+    const inner =
+      x.pointer?.startsWith("/changes/") &&
+      !x.key &&
+      (detail.match(/^(\/\S*): (.*)/s) || [0, "", detail]);
+    const [, pointer = "", why] = inner || [0, x.pointer, detail];
+    const name = pointer.slice(1);
+    const text = !name
+      ? sentence(why)
+      : /^(it|must) /.test(why)
+        ? `${name} ${why.replace(/^it /, "")}.`
+        : `${name}: ${why}.`;
+    return { pointer, text: several && x.key ? `${x.key} in ${x.environment}: ${text}` : text };
+  });
+}
+
+/** @type {(e: any) => string[]} */
+export const faultsOf = (e) => placedFaults(e).map((x) => x.text);
+
+/**
+ * The summary of an error response. If the summary only repeats the first validation error, both
+ * get the same text, so that they are displayed once.
+ * @type {(status: number, body: any) => string}
+ */
+export function messageOf(status, body) {
+  const summary = body?.detail || body?.message,
+    first = errorsOf(body)[0]?.detail;
+  if (first && (!summary || summary.replace(/^\/\S*: /, "") === first))
+    return faultsOf({ body })[0];
+  return sentence(reworded(summary || `the server answered ${status}`));
+}
