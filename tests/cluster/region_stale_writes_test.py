@@ -3,6 +3,7 @@ does not report success because its own copy has nothing to change."""
 import contextlib
 import itertools
 import json
+import os
 import re
 import unittest
 
@@ -85,6 +86,25 @@ class StaleCopy(unittest.TestCase):
         self.assertIn("check-and-set parameter required", refused.json["errors"][0])
 
         self.call(us, "secret/metadata/never-written", "DELETE")
+
+    @pytest.mark.check
+    def test_apply_does_not_compare_the_directory_with_an_outdated_copy(self):
+        both = self.enterContext(Federation(eu=1, us=1))
+        eu, us = both.join()
+        folder = os.path.join(both.folder, "exported")
+        eu.do("PUT", "config/k", dict(value="wanted"))
+        eu.cli("export", "--dir", folder)
+        both.settle()
+        both.proxy.tell("delay", eu.door.number, us.door.number, 500)
+        eu.do("PUT", "config/k", dict(value="drifted"))
+        self.assertIn("Applied", us.cli("apply", folder))
+        self.assertEqual(eu.get("config/k")["value"], "wanted")
+        with both.without(us):
+            eu.do("PUT", "config/k", dict(value="drifted"))
+            eventually(lambda: not is_connected(us, eu))
+            for verb in ("plan", "apply"):
+                self.assertIn("the home region is unavailable", us.cli(verb, folder, status=3))
+            self.assertIn("No changes", us.cli("plan", folder, "--consistency", "session"))
 
     @pytest.mark.check
     def test_no_route_reports_success_without_the_home(self):

@@ -86,6 +86,26 @@ static int get_path(struct directory_command *r, const char *text, const struct 
     return get(r, &path, out);
 }
 
+/* Only the session token of the response matters, which the client sends with all later requests.
+ * A 403 or 404 carries that token too. */
+int directory_catch_up_with_home(struct directory_command *r, bool *is_stale)
+{
+    const struct jdoc *answer;
+    *is_stale = false;
+    if (r->options.consistency)
+        return EXIT_DONE;
+    if (!connect_once(r))
+        return EXIT_UNREACHABLE;
+    bool muted = cli_mute_errors(true);
+    int status = directory_send_request(r, "GET", "/v1/environments/default?consistency=home",
+                                        SPAN_NONE, &answer);
+    cli_mute_errors(muted);
+    *is_stale = status == EXIT_UNREACHABLE || r->http_status >= 500;
+    r->http_status = 0;
+    r->error_code = SPAN_NONE;
+    return EXIT_DONE;
+}
+
 /* Sets *list to an array in the response. Fails if the server has filtered the list. */
 static int complete_list(const struct jdoc *answer, const char *field, const struct jdoc **list)
 {

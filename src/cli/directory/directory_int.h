@@ -294,6 +294,9 @@ int directory_fetch_roles(struct directory_command *r, struct object_selector s,
                           struct directory_objects *out);
 int directory_fetch_quotas(struct directory_command *r, struct object_selector s,
                            struct directory_objects *out);
+/* Makes the following reads see every write that the home region has acknowledged, unless the user
+ * has chosen a consistency level. Sets *is_stale if the home region is unavailable. */
+int directory_catch_up_with_home(struct directory_command *r, bool *is_stale);
 /* Reads the cluster's objects that the directory owns or defines into r->current. */
 int directory_fetch_current_state(struct directory_command *r);
 void directory_fetch_environments(struct directory_command *r);
