@@ -5,6 +5,7 @@ import json
 import pytest
 
 from lib.command import CommandTest
+from lib.eureka import info
 from lib.node import wait_until
 from lib.protocols import Exchange, add_listeners, b64
 from lib.seal import sealed_node
@@ -157,6 +158,18 @@ class Reserve(CommandTest):
         self.prepare_services()
         self.cli("quota", "set", "prefix", "", "--max-bytes", "1")
         self.check_services()
+
+    def test_a_eureka_client_reports_its_status_over_a_quota(self):
+        self.start()
+        self.ok("rest", "POST", EUREKA, dict(instance=info("shop", "one", lastDirtyTimestamp="1")))
+        self.cli("quota", "set", "prefix", "", "--max-bytes", "1", "--max-keys", "1")
+        for status in ("DOWN", "UP", "STARTING", "OUT_OF_SERVICE", "UP", "DOWN"):
+            self.ok("rest", "POST", EUREKA, dict(instance=info("shop", "one", status=status)))
+            self.assertEqual(self.instances("shop"), status == "UP", status)
+        self.ok("rest", "PUT", EUREKA + "/one:shop:8080/status?value=UP")
+        self.assertEqual(self.instances("shop"), 1)
+        for grown in (info("shop", "two"), info("shop", "one", metadata=dict(a="x" * 500))):
+            self.refused("rest", "POST", EUREKA, dict(instance=grown))
 
     def test_the_reserve_is_limited_and_compaction_refills_it(self):
         self.start("--quota-backend-bytes", "2000000")

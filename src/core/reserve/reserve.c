@@ -46,6 +46,42 @@ static bool updates_instance(const struct write *w)
            w->put->value.len <= w->old->value_size + CATALOG_OUTPUT_MAX;
 }
 
+/* Returns the size of an instance's record without the parts that change when a Eureka client
+ * reports a status (api/eureka/info.c). Returns 0 if the value is not a record. */
+static size_t size_without_status(struct span value, struct arena *arena)
+{
+    struct catalog_record r;
+    struct buf b;
+    size_t n_more = 0, n_checks = 0;
+    if (!catalog_decode_record(value, arena, &r))
+        return 0;
+    struct catalog_pair *more = ARENA_ARRAY(arena, struct catalog_pair, r.n_more + 1);
+    for (const struct catalog_pair *p = r.more; p < r.more + r.n_more; p++)
+        if (!span_is(p->name, "status") && !span_is(p->name, "overriddenStatus") &&
+            !span_is(p->name, "lastDirtyTimestamp"))
+            more[n_more++] = *p;
+    for (size_t i = 0; i < r.n_checks; i++)
+        if (!span_is(r.checks[i].type, "status"))
+            r.checks[n_checks++] = r.checks[i];
+    r.more = more;
+    r.n_more = n_more;
+    r.n_checks = n_checks;
+    buf_open(&b, arena->alloc);
+    catalog_encode_record(&r, &b);
+    size_t size = b.len;
+    buf_close(&b);
+    return size;
+}
+
+/* True if nothing but the status grows in an instance's record. A Eureka client reports its health
+ * by registering again. The status has a size limit, so repeated writes cannot add up. */
+static bool reports_status(const struct write *w)
+{
+    size_t rest = updates_instance(w) ? size_without_status(w->put->value, w->arena) : 0;
+    return rest && w->put->value.len <= rest + CATALOG_OUTPUT_MAX &&
+           rest <= size_without_status(kv_value(w->old), w->arena);
+}
+
 /* True if the put writes a host's registry record in a transaction that also turns on maintenance
  * mode. Putting a host into maintenance creates that record if it is missing. */
 static bool adds_host_for_maintenance(const struct write *w)
@@ -186,6 +222,7 @@ static const struct rule {
     { KEYS_MAINTENANCE, always, RESERVE_EMERGENCY, true },
     { KEYS_SERVICE, deregisters, RESERVE_EMERGENCY, true },
     { KEYS_SERVICE, adds_host_for_maintenance, RESERVE_EMERGENCY, false },
+    { KEYS_SERVICE, reports_status, RESERVE_UPKEEP, true },
     { KEYS_SERVICE, updates_instance, RESERVE_UPKEEP, false },
     { KEYS_HEALTH, always, RESERVE_UPKEEP, true },
     { KEYS_SERVICES, always, RESERVE_UPKEEP, true },
