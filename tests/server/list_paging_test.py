@@ -2,7 +2,8 @@
 import unittest
 
 from lib import routes
-from lib.node import confman_only
+from lib.node import Node, confman_only
+from lib.protocols import Exchange
 from lib.samples import add_samples, sample_node
 from lib.web import curl
 
@@ -102,3 +103,31 @@ class PagingTest(unittest.TestCase):
                       "config?page_size=1&limit=1", "audit?format=lines&page_size=1",
                       "secrets?metadata=true&page_size=1", "status?page_size=1"):
             self.assertEqual(self.get(query, 400)["code"], "bad_request", query)
+
+
+@confman_only
+class ListsLargerThanTheResponseLimit(unittest.TestCase):
+    def ask(self, method, path, body=None):
+        answer = Exchange(self.node.port, method, "/v1/" + path, body, {}, 60).read()
+        self.assertLess(answer.status, 300, (path, answer.body[:300]))
+        return answer.json
+
+    def check_pages(self, route, field, count, body):
+        self.node = self.enterContext(Node(args=["--answer-bytes-max", "100000"]))
+        names, listed, token = ["n%03d" % i for i in range(count)], [], ""
+        for name in names:
+            self.ask("PUT", f"{route}/{name}", body)
+        while token is not None:
+            page = self.ask("GET", f"{route}?page_size=2&page_token={token}")
+            listed += [item[field] for item in page["items"]]
+            token = page.get("next_page_token")
+        self.assertEqual(listed, names)
+        whole = Exchange(self.node.port, "GET", f"/v1/{route}?page_size=1000", None, {}, 60)
+        self.assertEqual(whole.read().status, 413)
+
+    def test_flags(self):
+        self.check_pages("flags", "name", 7, dict(variants=dict(a="x" * 40000), defaultVariant="a"))
+
+    def test_guards(self):
+        environments = ["e%029d" % i for i in range(16)]
+        self.check_pages("guards", "key", 250, dict(environments=environments))

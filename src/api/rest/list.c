@@ -94,6 +94,11 @@ enum err rest_translate_paging_params(struct http_request *http, struct arena *a
     return ERR_OK;
 }
 
+size_t rest_page_items_needed(const struct rest_call *call)
+{
+    return call->page ? call->page->size + 1 : SIZE_MAX;
+}
+
 /* ---- JSON that the server has written ----
  *
  * It is split without building a tree, because a list may exceed the size and depth of a jdoc. */

@@ -56,6 +56,9 @@ void rest_build_conditional_txn(struct rest_call *call, struct span key, struct 
 
 /* ---- list.c ---- */
 
+/* Returns how many items a route must list at most: one more than ?page_size=, which shows that
+ * another page follows. Returns SIZE_MAX for a request without paging parameters. */
+size_t rest_page_items_needed(const struct rest_call *call);
 /* Replaces page_size and page_token in the query of a list with the route's own parameters, and
  * sets call->page. ERR_BAD_REQUEST. */
 enum err rest_translate_paging_params(struct http_request *http, struct arena *arena,

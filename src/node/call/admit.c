@@ -407,8 +407,20 @@ size_t admit_estimate_reply_size(const struct reply *reply)
     return reply->type == REQUEST_TXN ? txn_size(&reply->txn) : 0;
 }
 
+/* True for the lists that send only one page of what they read from the store. They build at most a
+ * few MiB, and call_answer_http reserves memory for the finished page. */
+static bool sends_one_page(const struct call *call)
+{
+    const struct rest_call *r = call->rest;
+    return r && (r->route == ROUTE_FLAGS ||
+                 (r->page && (r->route == ROUTE_GUARDS || r->route == ROUTE_SCHEMAS ||
+                              r->route == ROUTE_ENVIRONMENTS)));
+}
+
 enum err admit_response(struct call *call, const struct reply *reply)
 {
+    if (sends_one_page(call))
+        return ERR_OK;
     size_t size = reply->err == ERR_OK ? admit_estimate_reply_size(reply) : 0;
     if (size > TXN_REPEATED_BYTES_MAX && reply->type == REQUEST_TXN &&
         txn_result_is_too_large(call->node->machine.kv, &reply->txn, &call->node->alloc)) {

@@ -855,17 +855,19 @@ static void list(struct answering *a, const struct reply *reply, struct http_ans
     enum { PAGE_BYTES = 4 << 20 };
     const struct kv_range_result *levels[ENVIRONMENT_LEVELS_MAX] = { &reply->range };
     size_t at[ENVIRONMENT_LEVELS_MAX] = { 0 }, n = 1, told = 0;
+    size_t needed = rest_page_items_needed(a->call);
     const struct kv_version *v, *last = NULL;
     if (reply->type == REQUEST_TXN)
         for (n = 0; n < reply->txn.n_ops; n++)
             levels[n] = &reply->txn.ops[n].range;
     struct jsonw *w = open_body(a->arena);
     jsonw_put_array(w, "flags");
-    while ((v = next_flag(levels, at, n)) != NULL && told++ < FLAG_LIST_MAX &&
+    while ((v = next_flag(levels, at, n)) != NULL && told++ < FLAG_LIST_MAX && needed &&
            w->out->len < PAGE_BYTES) {
         last = v;
         if (!is_listed(a, name_of(v)))
             continue;
+        needed--;
         jsonw_object(w);
         definition_write(a, w, v);
         if (a->flag->usage)
