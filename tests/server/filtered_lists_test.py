@@ -6,9 +6,10 @@ import tempfile
 import unittest
 
 import grpc
+import pytest
 
 from lib.node import Node, confman_bin, confman_only
-from lib.protocols import Exchange, b64
+from lib.protocols import Exchange, add_listeners, b64
 from lib.seal import make_key
 
 FLAG = dict(state="ENABLED", variants=dict(on=True, off=False), defaultVariant="on")
@@ -180,6 +181,63 @@ class FilteredLists(unittest.TestCase):
         limit("r.")
         self.assertEqual(self.root("POST", "/v1/rollback", dict(
             environment="rates", prefix="r.", revision=revision))["changed"], 1)
+
+
+@confman_only
+class HiddenItemsCountAgainstNoLimit(unittest.TestCase):
+    def setUp(self):
+        node = Node(args=["--consul-config-prefix", "configs"])
+        add_listeners(node)
+        self.node = self.enterContext(node)
+
+    def ask(self, api, method, path, body=None, key=None, status=None):
+        headers = {"Authorization": "Bearer " + key} if key else {}
+        answer = Exchange(self.node.ports[api], method, path, body, headers, 60).read()
+        self.assertIn(answer.status, [status] if status else [200, 201], answer.body[:300])
+        return answer
+
+    def enable_auth(self, prefix):
+        """Returns the keys of root, and of an account that may read only below the prefix."""
+        self.ask("rest", "PUT", "/v1/roles/part", {})
+        self.ask("rest", "POST", "/v3/auth/role/grant", dict(
+            name="part", perm=dict(key=b64(prefix), range_end=b64(prefix + "~"))))
+        self.ask("rest", "PUT", "/v1/users/root", dict(roles=["root"]))
+        keys = []
+        for name in ("root", "part"):
+            path = "/v1/service-accounts/" + name
+            self.ask("rest", "PUT", path, dict(roles=[name]))
+            keys.append(self.ask("rest", "POST", path + "?action=key", {}).json["key"])
+        self.ask("rest", "POST", "/v3/auth/enable", {})
+        return keys
+
+    def check_consul_folder(self, folder, store_prefix):
+        root, part = self.enable_auth(store_prefix + "own")
+        path = "/v1/kv/" + folder
+        self.assertEqual(self.ask("consul", "GET", path + "?keys", key=part).json, [folder + "own"])
+        entries = self.ask("consul", "GET", path + "?recurse", key=part).json
+        self.assertEqual([entry["Key"] for entry in entries], [folder + "own"])
+        self.ask("consul", "GET", path + "?keys", key=root, status=413)
+
+    def test_large_configs(self):
+        self.ask("rest", "PUT", "/v1/config/own", dict(value=1))
+        for i in range(20):
+            self.ask("rest", "PUT", f"/v1/config/big/{i}", dict(value="x" * 450000))
+        self.check_consul_folder("configs/default/", "confman/config/default/")
+
+    def test_many_configs(self):
+        self.ask("rest", "PUT", "/v1/config/own", dict(value=1))
+        for i in range(101):
+            self.ask("rest", "POST", "/v1/txn", dict(
+                changes=[dict(key=f"many/{i}/{k}", value=1) for k in range(100)]))
+        self.check_consul_folder("configs/default/", "confman/config/default/")
+
+    @pytest.mark.check
+    def test_many_consul_keys(self):
+        self.ask("consul", "PUT", "/v1/kv/teams/own", b"1")
+        for i in range(100000 // 64 + 1):
+            self.ask("consul", "PUT", "/v1/txn", [
+                dict(KV=dict(Verb="set", Key=f"teams/many/{i}/{k}")) for k in range(64)])
+        self.check_consul_folder("teams/", "confman/kv/teams/")
 
 
 @confman_only

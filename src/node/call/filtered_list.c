@@ -1,5 +1,6 @@
 /* Reads a list for a caller that may read only a part of its keys. Only the readable ranges are
  * visited, so neither the pages nor the time taken depend on the hidden keys. */
+#include "node/call/filtered_list.h"
 #include "base/check.h"
 #include "node/call/call_int.h"
 
@@ -35,6 +36,14 @@ static enum err read_parts(const struct machine *m, struct span user, const stru
             break;
     }
     return ERR_OK;
+}
+
+enum err call_read_permitted_keys(const struct machine *m, struct span user,
+                                  const struct kv_range *range, struct arena *arena,
+                                  struct kv_range_result *out)
+{
+    bool permitted;
+    return read_parts(m, user, range, arena, &permitted, out);
 }
 
 void call_filter_list_by_permission(struct call *call, const struct request *r, struct arena *arena,

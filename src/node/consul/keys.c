@@ -3,6 +3,7 @@
 #include "base/check.h"
 #include "base/text.h"
 #include "node/call/encode.h"
+#include "node/call/filtered_list.h"
 #include "node/consul/consul_int.h"
 
 enum {
@@ -113,7 +114,7 @@ static uint64_t index_of(const struct consul_query *q)
     return (uint64_t)(v ? v->mod_revision : kv_revision(n->machine.kv));
 }
 
-static enum err read_range(const struct consul_query *q, struct kv_range_result *out)
+static enum err read_range(const struct consul_query *q, bool filtered, struct kv_range_result *out)
 {
     struct node *n = q->owner->node;
     struct span place = store_key_of(q);
@@ -121,6 +122,9 @@ static enum err read_range(const struct consul_query *q, struct kv_range_result 
     if (is_tree(q))
         r.range_end = kv_prefix_end(place, &n->turn);
     enum err e = kv_range(n->machine.kv, &r, &n->turn, out);
+    /* Keys that the caller may not read must not count against the limit. */
+    if (e == ERR_OK && out->more && filtered)
+        e = call_read_permitted_keys(&n->machine, q->request.user, &r, &n->turn, out);
     return e == ERR_OK && out->more ? ERR_ANSWER_TOO_LARGE : e;
 }
 
@@ -237,7 +241,7 @@ static void respond_to_read(struct consul_query *q)
     /* If the caller may not read the whole range, filter the result key by key. An anonymous caller
      * (ERR_USER_EMPTY) may read no key, so the range is not read at all. */
     bool filtered = allowed != ERR_OK;
-    enum err e = allowed == ERR_USER_EMPTY ? ERR_OK : read_range(q, &found);
+    enum err e = allowed == ERR_USER_EMPTY ? ERR_OK : read_range(q, filtered, &found);
     if (e == ERR_OK && filtered)
         consul_keep_only_readable_keys(q, &found, ENTRIES_MAX);
     if (e == ERR_OK)

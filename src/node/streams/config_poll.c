@@ -233,7 +233,8 @@ static void run(struct call_request *request)
                                     .wants_values = true,
                                     .without_secrets = p->without_secrets,
                                     .is_listed = p->filtered ? may_read_config : NULL,
-                                    .context = p };
+                                    .context = p,
+                                    .user = request->user };
     struct resolved_view_reader r;
     stop_waiting(p);
     resolved_view_reader_open(&r, &query, resolved_views_get_hash_keys(request->call->node));

@@ -3,6 +3,7 @@
 #include "base/format.h"
 #include "base/hash.h"
 #include "node/call/call.h"
+#include "node/call/filtered_list.h"
 
 struct reader {
     struct resolved_view_reader *out;
@@ -106,12 +107,26 @@ static enum err read_provided(void *context, struct span name, struct span path,
     return used->err;
 }
 
+static enum err read_range(void *context, const struct kv_range *range, struct arena *arena,
+                           struct kv_range_result *out)
+{
+    const struct reader *x = context;
+    const struct machine *m = &x->call->node->machine;
+    return x->query->is_listed ? call_read_permitted_keys(m, x->query->user, range, arena, out)
+                               : kv_range(m->kv, range, arena, out);
+}
+
+static bool is_listed(void *context, struct span name)
+{
+    const struct reader *x = context;
+    return !x->query->is_listed || x->query->is_listed(x->query->context, name);
+}
+
 static void record_config(void *context, const struct push_view_config *config)
 {
     struct reader *x = context;
     struct resolved_view_reader *r = x->out;
-    const struct resolved_query *q = x->query;
-    if (x->withheld || (q->is_listed && !q->is_listed(q->context, config->name))) {
+    if (x->withheld) {
         x->withheld = false;
         return;
     }
@@ -164,6 +179,8 @@ void resolved_view_reader_open(struct resolved_view_reader *r, const struct reso
                                        .rollouts = query->rollouts,
                                        .scope = query->scope,
                                        .seed = seed,
+                                       .read_range = read_range,
+                                       .is_listed = is_listed,
                                        .on_lookup = record_key,
                                        .on_config = record_config };
     *r = (struct resolved_view_reader){ .digest = seed };

@@ -122,12 +122,17 @@ struct push_view_config {
 };
 struct push_view_reader {
     const struct kv *kv;
-    /* The callbacks for resolving references. Their context is also passed to on_lookup and
-     * on_config. */
+    /* The callbacks for resolving references. Their context is also passed to the
+     * callbacks below. */
     const struct config_callbacks *world;
     const struct rollout_view *rollouts;
     const struct delivery_scope *scope;
     uint64_t seed;
+    /* Reads one environment's configs, as kv_range does. It may leave out keys. */
+    enum err (*read_range)(void *context, const struct kv_range *range, struct arena *arena,
+                           struct kv_range_result *out);
+    /* A config for which this returns false is not resolved, and its size is not counted. */
+    bool (*is_listed)(void *context, struct span name);
     /* Called with the store key of each config that is looked up while references are resolved,
      * whether or not that config exists. */
     void (*on_lookup)(void *context, struct span key);

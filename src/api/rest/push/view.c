@@ -18,7 +18,8 @@ static struct kv_range_result list_configs(const struct push_view_reader *reader
         struct kv_range range = {
             .key = ranges[i].key, .range_end = ranges[i].end, .limit = (int64_t)limit, .page = true
         };
-        enum err e = kv_range(reader->kv, &range, arena, &levels.ops[i].range);
+        enum err e =
+            reader->read_range(reader->world->context, &range, arena, &levels.ops[i].range);
         CHECK(e == ERR_OK);
         rollout_apply_client_view_to_range_result(reader->rollouts, &range, arena,
                                                   &levels.ops[i].range);
@@ -46,10 +47,9 @@ static bool is_local_failure(enum err e)
 }
 
 static enum err visit_config(const struct push_view_reader *reader, struct resolve_context *r,
-                             const struct kv_version *v, struct buf *json)
+                             const struct kv_version *v, struct span name, struct buf *json)
 {
     struct config_item item;
-    struct span environment;
     struct jsonw w;
     config_item_load(reader->kv, reader->rollouts, v, reader->scope->environment, &item);
     /* Omit the rollout's ID if this client still gets the old value. Such a client is not notified
@@ -62,7 +62,8 @@ static enum err visit_config(const struct push_view_reader *reader, struct resol
     buf_reset(json);
     jsonw_open(&w, json);
     config_item_encode(&w, &item);
-    struct push_view_config config = { .json = buf_all(json),
+    struct push_view_config config = { .name = name,
+                                       .json = buf_all(json),
                                        .hash = hash_item(&item, reader->seed),
                                        .value = item.value,
                                        .type = item.type,
@@ -70,7 +71,6 @@ static enum err visit_config(const struct push_view_reader *reader, struct resol
                                        .err = e };
     if (e != ERR_OK)
         config.detail = resolve_error_message(r, item.mark.key, item.environment, r->arena);
-    config_split_key(item.mark.key, &environment, &config.name);
     reader->on_config(reader->world->context, &config);
     return ERR_OK;
 }
@@ -95,13 +95,16 @@ enum err push_visit_configs_in_scope(const struct push_view_reader *reader, stru
     buf_open(&json, arena->alloc);
     for (size_t i = 0; i < found.n && e == ERR_OK; i++) {
         const struct kv_version *v = found.items[i];
-        e = visit_config(reader, &r, v, &json);
+        struct span key = rollout_get_served_version_info(reader->rollouts, v).key;
+        struct span environment, name;
+        config_split_key(key, &environment, &name);
+        if (!reader->is_listed(reader->world->context, name))
+            continue;
+        e = visit_config(reader, &r, v, name, &json);
         bytes += json.len;
         work += resolve_reset_limits(&r);
         if (e != ERR_OK)
-            *detail =
-                resolve_error_message(&r, rollout_get_served_version_info(reader->rollouts, v).key,
-                                      reader->scope->environment, arena);
+            *detail = resolve_error_message(&r, key, reader->scope->environment, arena);
         else if (bytes > PUSH_VIEW_BYTES_MAX || work > PUSH_VIEW_WORK_MAX)
             e = ERR_VIEW_TOO_LARGE;
     }
