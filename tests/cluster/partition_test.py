@@ -222,6 +222,33 @@ class PartitionTest(unittest.TestCase):
             {"check": "new", "added": "critical",
              **dict.fromkeys(("service", "port", "name"), "passing")}))
 
+    def delay_traffic_to(self, m, milliseconds):
+        """Raises the delay in steps, so that the member never stops hearing from the leader."""
+        for delay in range(100, milliseconds + 1, 100):
+            for other in self.members:
+                self.cluster.proxy.tell("delay", other.number, m.number, delay)
+            if delay % 300 == 0:
+                wait_until(lambda: self.is_up_to_date(m), SECONDS, "a consistent read")
+
+    def test_slow_follower_sees_earlier_writes_and_revocations(self):
+        a, _, c = self.members
+        for words in ("role add all", "role grant-permission all readwrite --prefix confman/",
+                      "user grant-role guest all"):
+            self.cluster.etcdctl("--user", "root:secret", *words.split())
+        body = {"service": "web", "id": "one", "ttl_s": 0}
+        self.assertEqual(self.post(c, "/v1/register", "guest:guest", port=1, **body).status, 200)
+        self.delay_traffic_to(c, 1300)
+
+        self.assertEqual(self.post(a, "/v1/register", port=2, **body).status, 200)
+        self.assertEqual(self.post(c, "/v1/register", port=3, **body).status, 200)
+        revoked = self.post(a, "/v3/auth/user/revoke", name="guest", role="all")
+        self.assertEqual(revoked.status, 200, revoked)
+        self.assertEqual(self.post(c, "/v1/register", "guest:guest", port=4, **body).status, 403)
+
+        self.cluster.proxy.tell("heal")
+        self.wait_for_merges(self.members)
+        self.assertEqual(self.found(a), {"one": 3})
+
     def test_cuts(self):
         a, b, c = self.members
         before = {"steady": 1, "leaves": 2, "moves": 3}

@@ -6,8 +6,8 @@
  * Members copy each other's entries, and each member merges all the entries that it has; a second
  * merge changes nothing.
  *
- * Members exchange ages, never clock readings. See docs/services/partitions.md for the rules. This
- * module does no I/O. */
+ * This module works with ages, not clock readings, and does no I/O. See docs/services/partitions.md
+ * for the rules. */
 #pragma once
 #include "core/catalog/catalog.h"
 
@@ -113,7 +113,9 @@ void provisional_record_check_edit_time(struct provisional *p, const struct cata
 void provisional_begin_merge(struct provisional *p, struct buf *peer_request);
 void provisional_answer_write_time_query(const struct provisional *p, struct span request,
                                          struct buf *out);
-void provisional_apply_peer_write_times(struct provisional *p, struct span response);
+/* since_ms is the time since the other member computed the ages in its response. */
+void provisional_apply_peer_write_times(struct provisional *p, struct span response,
+                                        int64_t since_ms);
 
 /* ---- merging ---- */
 

@@ -223,7 +223,7 @@ void provisional_answer_write_time_query(const struct provisional *p, struct spa
         write_age(p, id, out);
 }
 
-void provisional_apply_peer_write_times(struct provisional *p, struct span answer)
+void provisional_apply_peer_write_times(struct provisional *p, struct span answer, int64_t since_ms)
 {
     struct decoder t = { .rest = answer };
     while (t.rest.len) {
@@ -231,8 +231,8 @@ void provisional_apply_peer_write_times(struct provisional *p, struct span answe
         bool exact = decoder_read_byte(&t, 1);
         if (t.bad || age > CATALOG_AGE_MS_MAX)
             return;
-        note_arrival(p, id,
-                     (struct provisional_write_time){ p->now.clock_ms - (int64_t)age, exact });
+        int64_t at_ms = p->now.clock_ms - since_ms - (int64_t)age;
+        note_arrival(p, id, (struct provisional_write_time){ at_ms, exact });
     }
 }
 

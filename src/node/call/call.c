@@ -132,6 +132,16 @@ size_t call_queued_bytes(const struct call *call)
                         : net_conn_unsent_bytes(&call->conn->net);
 }
 
+bool call_extend_quorum_wait(struct node *n, struct loop_timer *timer, int64_t limit_ms)
+{
+    enum { RECHECK_MS = 100 };
+    int64_t now_ms = loop_now_ms(n->loop);
+    if (now_ms >= limit_ms || !replica_is_caught_up(n))
+        return false;
+    loop_timer_set(n->loop, timer, now_ms + RECHECK_MS);
+    return true;
+}
+
 /* ---- gRPC responses ---- */
 
 struct buf *call_message_begin(struct call *call)

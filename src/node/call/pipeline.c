@@ -146,6 +146,9 @@ static bool pass_barrier(struct call_request *request, enum call_consistency con
     }
     request->stage = CALL_AT_BARRIER;
     request->barrier = consistency;
+    /* A read prefers stale data to a longer wait. */
+    request->barrier_limit_ms =
+        loop_now_ms(n->loop) + (patience_ms < CALL_CONFIRM_MS ? patience_ms : CALL_SLOW_LEADER_MS);
     if (consistency == CALL_AVAILABLE)
         set_timer(request, patience_ms);
     forward_await_read_index(n, &call->waiter, 0);
@@ -508,6 +511,9 @@ static void expire_read_index(struct call_request *request)
 static void on_timer(void *context)
 {
     struct call_request *request = context;
+    if (request->stage == CALL_AT_BARRIER &&
+        call_extend_quorum_wait(request->call->node, &request->timer, request->barrier_limit_ms))
+        return;
     request->barrier_skipped |= request->stage == CALL_AT_BARRIER;
     if (request->stage == CALL_WAITING) {
         request->timed_out = true;

@@ -40,6 +40,8 @@ enum {
     /* How long a CALL_AVAILABLE write or call_read_barrier waits for its read
      * index. */
     CALL_CONFIRM_MS = 1000,
+    /* The limit of that wait while this member still receives messages from the leader. */
+    CALL_SLOW_LEADER_MS = 3000,
     /* A write fails with ERR_TOO_MANY_REQUESTS after this many conflicts. */
     CALL_ATTEMPTS_MAX = 200,
     /* Every conflicting write gets this many attempts. It gets more only while the number of
@@ -51,6 +53,11 @@ enum {
 /* Prepares the call's next proposal after its write has conflicted `attempts` times. Returns false
  * if the write may not be retried. */
 bool call_begin_retry(struct call *call, unsigned attempts);
+
+/* Called when a wait for the quorum has timed out. If this member still hears from the leader, the
+ * network is probably only slow. Then sets `timer` to expire again shortly and returns true, unless
+ * the loop time has reached limit_ms. */
+bool call_extend_quorum_wait(struct node *n, struct loop_timer *timer, int64_t limit_ms);
 
 /* ---- describing a request ---- */
 
@@ -142,6 +149,7 @@ struct call_request {
     /* The authentication error that was ignored because credential_optional is set. */
     enum err credential_error;
     bool timed_out;       /* The time limit of the last call_suspend has passed. */
+    int64_t barrier_limit_ms; /* The latest loop time at which a CALL_AVAILABLE barrier gives up. */
     bool barrier_skipped; /* True if a CALL_AVAILABLE request gave up waiting for a read index. */
     unsigned conflicts;   /* Number of commit attempts whose compares have failed. */
 

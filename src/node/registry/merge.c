@@ -126,31 +126,67 @@ void registry_journal_merge_tick(struct node *n)
 
 static void send_ages(struct node *n, uint64_t to, const struct peer_arrivals_ask *a)
 {
-    struct peer_frame f = { .type = PEER_ARRIVALS };
+    struct peer_frame f = { .type = PEER_ARRIVALS_DATED };
     struct buf ages;
     /* Tell the requesting member if we have not reached its applied index yet. Our reply may then
      * be incomplete, so it will repeat the request. */
-    f.arrivals.behind = n->machine.applied_index < a->applied;
+    bool behind = n->machine.applied_index < a->applied;
+    struct provisional *writes = registry_get_provisional_writes(n);
+    int64_t wall_ms = loop_wall_now_ms();
     buf_open(&ages, &n->alloc);
-    provisional_answer_write_time_query(registry_get_provisional_writes(n), a->versions, &ages);
-    f.arrivals.asked_ms = a->asked_ms;
-    f.arrivals.ages = buf_all(&ages);
+    provisional_answer_write_time_query(writes, a->versions, &ages);
+    if (peers_protocol_version(n, to) >= peer_since(f.type)) {
+        f.arrivals_dated = (struct peer_arrivals_dated){
+            .asked_ms = a->asked_ms, .wall_ms = wall_ms, .behind = behind, .ages = buf_all(&ages)
+        };
+    } else {
+        f.type = PEER_ARRIVALS;
+        f.arrivals = (struct peer_arrivals){ .asked_ms = a->asked_ms,
+                                             .behind = behind,
+                                             .ages = buf_all(&ages) };
+    }
     registry_send_to_peer(n, to, &f);
     buf_close(&ages);
 }
 
+/* Returns how long a reply was in transit. The ages in the reply have grown by that time; ignoring
+ * it would make a committed write look newer than a provisional write that followed it.
+ *
+ * Only the system clocks can tell which direction of a round trip was slow. The result is limited
+ * to the round trip, so a wrong clock cannot cause a larger error than that. */
+static int64_t transit_ms(const struct peer_arrivals_dated *reply)
+{
+    int64_t now_ms = loop_wall_now_ms();
+    uint64_t round_trip_ms = (uint64_t)loop_lasting_ms() - reply->asked_ms;
+    if (reply->wall_ms >= now_ms || round_trip_ms > PARTITION_REPLY_MS)
+        return 0;
+    return reply->wall_ms > now_ms - (int64_t)round_trip_ms ? now_ms - reply->wall_ms
+                                                            : (int64_t)round_trip_ms;
+}
+
+static void receive_ages(struct node *n, uint64_t from, const struct peer_arrivals *a,
+                         int64_t since_ms)
+{
+    struct partition_peer *p = registry_find_peer_state(n, from);
+    if (!p || (a->asked_ms && (uint64_t)loop_lasting_ms() - a->asked_ms > PARTITION_REPLY_MS))
+        return;
+    provisional_apply_peer_write_times(registry_get_provisional_writes(n), a->ages, since_ms);
+    if (a->asked_ms && !a->behind)
+        p->answered_ms = (int64_t)a->asked_ms;
+}
+
 bool registry_merge_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 {
-    if (f->type == PEER_ARRIVALS_ASK)
+    if (f->type == PEER_ARRIVALS_ASK) {
         send_ages(n, from, &f->arrivals_ask);
-    if (f->type != PEER_ARRIVALS)
-        return f->type == PEER_ARRIVALS_ASK;
-    struct partition_peer *p = registry_find_peer_state(n, from);
-    uint64_t asked_ms = f->arrivals.asked_ms;
-    if (!p || (asked_ms && (uint64_t)loop_lasting_ms() - asked_ms > PARTITION_REPLY_MS))
-        return true;
-    provisional_apply_peer_write_times(registry_get_provisional_writes(n), f->arrivals.ages);
-    if (asked_ms && !f->arrivals.behind)
-        p->answered_ms = (int64_t)asked_ms;
+    } else if (f->type == PEER_ARRIVALS) {
+        receive_ages(n, from, &f->arrivals, 0);
+    } else if (f->type == PEER_ARRIVALS_DATED) {
+        const struct peer_arrivals_dated *d = &f->arrivals_dated;
+        struct peer_arrivals a = { .asked_ms = d->asked_ms, .behind = d->behind, .ages = d->ages };
+        receive_ages(n, from, &a, transit_ms(d));
+    } else {
+        return false;
+    }
     return true;
 }

@@ -19,6 +19,7 @@ struct registry_work {
     struct loop_timer timer;
     struct journal_wait stored;
     int64_t began_ms; /* when the current attempt began */
+    int64_t limit_ms; /* the wait for a slow leader ends at this time, over all attempts */
     int64_t accepted_ms, stamp;
     /* True if the write was run again because a concurrent request had registered the same instance
      * ID under another service. That happens at most once. */
@@ -281,6 +282,13 @@ static void accept_provisionally(void *context)
     submit(w, &w->provisional, &ops, CALL_LOCAL);
 }
 
+static void on_commit_timeout(void *context)
+{
+    struct registry_work *w = context;
+    if (w->output_only || !call_extend_quorum_wait(w->call->node, &w->timer, w->limit_ms))
+        accept_provisionally(w);
+}
+
 static bool may_be_provisional(const struct registry_work *w)
 {
     return !w->ask.strict && registry_allows_provisional_writes(w->call->node);
@@ -475,8 +483,9 @@ void registry_read_modify_write(struct call *call, const struct catalog_write *a
     w->ask.strict |= call->waiter.dry_run;
     w->revise = revise;
     w->done = done;
-    w->timer = (struct loop_timer){ .callback = accept_provisionally, .context = w };
+    w->timer = (struct loop_timer){ .callback = on_commit_timeout, .context = w };
     w->began_ms = loop_now_ms(call->node->loop);
+    w->limit_ms = w->began_ms + CALL_SLOW_LEADER_MS;
     w->accepted_ms = loop_lasting_ms();
     submit(w, &w->commit, &ops, consistency_of(w));
 }

@@ -234,6 +234,54 @@ static void short_partitions(void)
     }
 }
 
+static void delay_to(int m, int64_t delay_us)
+{
+    for (int from = 1; from < MEMBERS; from++)
+        net_links[member(m + from) - hosts][member(m) - hosts].delay_us = delay_us;
+}
+
+static void delay_from(int m, int64_t delay_us)
+{
+    for (int to = 1; to < MEMBERS; to++)
+        net_links[member(m) - hosts][member(m + to) - hosts].delay_us = delay_us;
+}
+
+/* The merge's request for ages, or the reply, takes longer than the time between two writes. */
+static void slow_ages(void)
+{
+    synchronize_clocks();
+    isolate(2);
+    pass(4 * SECOND);
+    enter(0, 1, 1, NO_CHECK), enter(2, 1, 11, NO_CHECK);
+    enter(2, 2, 2, NO_CHECK), enter(0, 2, 12, NO_CHECK);
+    EXPECT(pending_at(2) == 2);
+    (world_chance(50) ? delay_to : delay_from)(2, 600 * MS);
+    heal();
+    pass(20 * SECOND);
+    delay_to(2, 200), delay_from(2, 200);
+    settle();
+    EXPECT(port_at(0, 1) == 11 && port_at(0, 2) == 12);
+}
+
+/* A follower receives everything late, but has a quorum. The delay ends during any merge. */
+static void slow_follower(void)
+{
+    synchronize_clocks();
+    enter(0, 1, 1, NO_CHECK);
+    settle();
+    int64_t delay_us = world_chance(50) ? 1300 * MS : world_between(1300 * MS, 4 * SECOND);
+    for (int64_t us = 0; us < delay_us; us += 100 * MS) { /* gradually, to keep the leader */
+        delay_to(2, us);
+        pass(200 * MS);
+    }
+    enter(0, 1, 2, NO_CHECK), enter(2, 1, 3, NO_CHECK);
+    EXPECT(!was_provisional() || delay_us > 1300 * MS);
+    pass(world_between(0, 2 * delay_us));
+    delay_to(2, 200);
+    settle();
+    EXPECT(port_at(0, 1) == 3);
+}
+
 static void lone_survivor(void)
 {
     int m = (int)world_below(MEMBERS);
@@ -405,6 +453,8 @@ const struct story stories[] = {
     STORY(rename_and_deregistration),
     STORY(last_instance_renamed),
     STORY(short_partitions),
+    STORY(slow_ages),
+    STORY(slow_follower),
     STORY(lone_survivor),
     STORY(copied_before_disk_is_lost),
     STORY(own_probes),
