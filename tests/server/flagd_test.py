@@ -128,13 +128,40 @@ class FlagdTest(ServerTest):
         self.put_key("confman/flag/%s/broken" % self.environment, "{")
         self.assertEqual(self.refused("Boolean", "broken"), "DATA_LOSS")
 
-    def test_all(self):
+    def resolve_all(self, **context):
         call = self.channel.unary_unary(
             "/flagd.evaluation.v1.Service/ResolveAll",
             request_serializer=pb.ResolveAllRequest.SerializeToString,
             response_deserializer=pb.ResolveAllResponse.FromString)
-        flags = call(pb.ResolveAllRequest(context=struct({"plan": {"name": "gold"}})), timeout=20,
-                     metadata=[("x-confman-environment", self.environment)]).flags
+        return call(pb.ResolveAllRequest(context=struct(context)), timeout=20,
+                    metadata=[("x-confman-environment", self.environment)]).flags
+
+    def test_all_reports_flags_that_fail(self):
+        inner = {"some": [list(range(400)), {"==": [{"var": ""}, -1]}]}
+        rule = {"if": [{"some": [{"var": "items"}, inner]}, "on", "off"]}
+        heavy = ["heavy%02d" % i for i in range(20)]
+        for name in heavy:
+            self.put(name, {"variants": {"on": True, "off": False}, "targeting": rule})
+        self.put("a-list", {"variants": {"a": [1]}, "defaultVariant": "a"})
+        self.put_key("confman/flag/%s/broken" % self.environment, "{")
+
+        def error(flag):
+            self.assertEqual((flag.reason, flag.WhichOneof("value")), ("ERROR", None))
+            return "%(errorCode)s: %(errorDetails)s" % plain(flag.metadata)
+
+        flags = self.resolve_all(items=[1] * 50)
+        self.assertEqual(set(flags), {*FLAGS, *heavy, "a-list", "broken"})
+        self.assertEqual(flags[heavy[0]].variant, "off")
+        self.assertRegex(error(flags[heavy[-1]]), "GENERAL: .* limit of 1,000,000 steps")
+        self.assertIn("cannot return a list", error(flags["a-list"]))
+        self.assertIn("PARSE_ERROR", error(flags["broken"]))
+        self.assertTrue(flags["yes"].bool_value)
+        self.assertIn("limit of 100,000 steps", error(self.resolve_all(items=[1] * 2000)[heavy[0]]))
+        self.put("big", {"variants": {"a": 1}, "targeting": {"cat": [{"var": "s"}] * 2}})
+        self.assertIn("limit of 64 KiB", error(self.resolve_all(s="x" * 40000)["big"]))
+
+    def test_all(self):
+        flags = self.resolve_all(plan={"name": "gold"})
         self.assertEqual(set(flags), set(FLAGS))
         self.assertEqual((flags["half"].double_value, flags["text"].string_value), (3, "A"))
         self.assertTrue(flags["yes"].bool_value and "deep" in str(flags["tree"].object_value))

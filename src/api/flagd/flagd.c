@@ -296,13 +296,36 @@ static int respond(const struct answering *a, enum flagd_ask ask, const struct f
     return FINE;
 }
 
-/* ResolveAll has no word for lists, nor for flags that fail: they are left out. */
-static bool any_of(const struct flag_result *r, struct arena *arena, struct pb_any_flag *out)
+/* ResolveAll has no error field, so a failed flag gets the reason ERROR and no value. Its metadata
+ * describes the error with OFREP's field names. */
+static struct pb_any_flag any_error(enum flag_error error, const char *detail, struct arena *arena)
+{
+    struct fval_member *fields = ARENA_ARRAY(arena, struct fval_member, 2);
+    struct span texts[] = { span_text(flag_error_text(error)),
+                            arena_copy(arena, span_text(detail)) };
+    for (size_t i = 0; i < 2; i++)
+        fields[i] = (struct fval_member){
+            span_text(i ? "errorDetails" : "errorCode"),
+            SPAN_NONE,
+            { .type = FVAL_TEXT, .n = (uint32_t)texts[i].len, .text = texts[i].data }
+        };
+    struct fval metadata = { .type = FVAL_OBJECT, .n = 2, .members = fields };
+    return (struct pb_any_flag){ .reason = span_text(flag_reason_text(FLAG_FAILED)),
+                                 .metadata = struct_of(&metadata, arena) };
+}
+
+static void any_of(const struct flag_result *r, struct arena *arena, struct pb_any_flag *out)
 {
     enum { BOOL = 3, TEXT, NUMBER, OBJECT };
     struct fval v = value_read(r->value, arena);
-    if (r->reason == FLAG_FAILED || v.type == FVAL_LIST)
-        return false;
+    if (r->reason == FLAG_FAILED) {
+        *out = any_error(r->error, r->detail, arena);
+        return;
+    }
+    if (v.type == FVAL_LIST) {
+        *out = any_error(FLAG_GENERAL, "flagd's protocol cannot return a list; use OFREP", arena);
+        return;
+    }
     *out = (struct pb_any_flag){ .reason = span_text(flag_reason_text(r->reason)),
                                  .variant = r->variant,
                                  .metadata = metadata_of(r, arena) };
@@ -319,7 +342,6 @@ static bool any_of(const struct flag_result *r, struct arena *arena, struct pb_a
         out->which_value = OBJECT;
         out->object_value = struct_of(&v, arena);
     }
-    return true;
 }
 
 void flagd_value(struct flagset *set, size_t i, struct flag_context *c, struct arena *arena,
@@ -328,8 +350,7 @@ void flagd_value(struct flagset *set, size_t i, struct flag_context *c, struct a
     struct flag_result r;
     struct pb_any_flag any;
     flagset_evaluate(set, i, c, &r);
-    if (!any_of(&r, arena, &any))
-        return;
+    any_of(&r, arena, &any);
     struct pb_resolve_all_response_flags_entry entry = { .key = flagset_name(set, i),
                                                          .value = &any };
     struct pb_resolve_all_response m = { .flags = &entry, .n_flags = 1 };

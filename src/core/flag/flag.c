@@ -489,15 +489,27 @@ static void open_run(struct run *r, const struct flag *f, const struct flag_cont
     r->own_object = (struct fval){ .type = FVAL_OBJECT, .n = 2, .members = r->own_members };
 }
 
-/* As many steps as a rule may take, of those that are left to all. */
-static bool run_within(struct run *r, const struct flag *f, const struct flag_context *c,
-                       const struct frame *top, struct fval *out)
+static const char RESPONSE_STEPS_EXCEEDED[] =
+    "the flags of this response exceed the limit of 1,000,000 steps; evaluate this flag alone";
+
+/* Runs the rule within its own step limit and the steps that the response has left. Returns NULL,
+ * or the reason why the rule failed. */
+static const char *run_within(struct run *r, const struct flag *f, const struct flag_context *c,
+                              const struct frame *top, struct fval *out)
 {
     int64_t have = *c->steps < FLAG_STEPS_MAX ? *c->steps : FLAG_STEPS_MAX;
     r->steps = have;
     bool ok = run_rule(r, f->rule, top, out);
     *c->steps -= have - (r->steps < 0 ? 0 : r->steps);
-    return ok;
+    if (ok)
+        return NULL;
+    if (r->scratch_full)
+        return "the targeting rule exceeds the limit of 64 KiB of memory; simplify it";
+    if (r->steps >= 0)
+        return "the targeting rule failed";
+    return have < FLAG_STEPS_MAX
+               ? RESPONSE_STEPS_EXCEEDED
+               : "the targeting rule exceeds the limit of 100,000 steps; simplify it";
 }
 
 static struct span targeting_key(const struct flag_context *c)
@@ -513,9 +525,10 @@ static void by_rule(const struct flag *f, const struct flag_context *c, struct f
     struct fval v;
     open_run(&r, f, c);
     struct frame top = { NULL, c->values ? c->values : &nothing, 0 };
-    if (!run_within(&r, f, c, &top, &v)) {
-        tell(c, "the rule failed");
-        fail(f, FLAG_GENERAL, "the targeting rule failed", out);
+    const char *failure = run_within(&r, f, c, &top, &v);
+    if (failure) {
+        tell(c, "%s", failure);
+        fail(f, FLAG_GENERAL, failure, out);
         return;
     }
     if (r.needs_key && !targeting_key(c).len) {
@@ -599,15 +612,20 @@ static bool needs_met(const struct flag *f, const struct flag_context *c, int de
         const struct flag *other = c->find ? c->find(c->user, need->flag) : NULL;
         struct flag_result theirs = { .reason = FLAG_FAILED };
         if (other && !charge_prerequisite(other, c, steps)) {
-            tell(c, "the prerequisites take too many steps");
-            fail(f, FLAG_GENERAL, "the prerequisites take too many steps: use fewer", out);
+            const char *failure =
+                *c->steps < *steps
+                    ? RESPONSE_STEPS_EXCEEDED
+                    : "the prerequisites exceed the limit of 10,000 steps; use fewer";
+            tell(c, "%s", failure);
+            fail(f, FLAG_GENERAL, failure, out);
             return false;
         }
         if (other)
             evaluate(other, &untraced, depth + 1, steps, &theirs);
         if (other && theirs.reason == FLAG_FAILED) {
             tell(c, "the prerequisite %.*s failed", SPAN_ARG(need->flag));
-            fail(f, theirs.error, "a prerequisite failed", out);
+            bool no_steps = theirs.detail == RESPONSE_STEPS_EXCEEDED;
+            fail(f, theirs.error, no_steps ? theirs.detail : "a prerequisite failed", out);
             return false;
         }
         if (!other || !span_equal(theirs.variant, need->variant)) {

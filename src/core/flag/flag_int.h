@@ -33,6 +33,7 @@ struct run {
     struct fval own_object;
     bool split;     /* a fractional took part */
     bool needs_key; /* the rule read $flagd.needsTargetingKey; see core/flagset/document.c */
+    bool scratch_full; /* the rule ran out of memory, rather than steps */
 };
 
 struct rule {

@@ -315,6 +315,7 @@ void *run_alloc(struct run *r, size_t size)
 {
     size = (size + 15) & ~(size_t)15;
     if (size > FLAG_SCRATCH_BYTES - r->used) {
+        r->scratch_full = true;
         r->steps = -1; /* no try may go on */
         run_fail(r, "Limit");
         return NULL;
