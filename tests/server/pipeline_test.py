@@ -9,6 +9,7 @@ import grpc
 import pytest
 
 from lib.discovery import SECONDS, DiscoveryTest, b64
+from lib.grpc_client import pb
 from lib.node import free_port, wait_until
 from lib.vault_servers import Client
 from lib.web import curl
@@ -163,6 +164,23 @@ class AuditTest(DiscoveryTest):
         self.assertEqual(["%(door)s %(request)s" % line for line in self.refusals()],
                          ["rest oversized", "consul oversized", "gateway write", "rest write",
                           "rest secret_read", "rest write"])
+
+    def test_a_denied_secret_read_has_one_line_in_each_api(self) -> None:
+        self.enable_auth()
+        ann = self.add_reader("ann")
+        wrong_password = "Basic " + b64("ann:wrong")
+        with grpc.insecure_channel(self.node.endpoint) as channel:
+            get = channel.unary_unary("/confman.v1.Secrets/Get")
+            request = pb.GetSecretRequest(path="app/db").SerializeToString()
+            for credential in ("Bearer invalid", wrong_password, "Bearer " + ann, None):
+                header = ("-H", "Authorization: " + credential) if credential else ()
+                self.assertIn(curl(self.node.url + "/v1/secrets/app/db", *header).status,
+                              (401, 403))
+                with self.assertRaises(grpc.RpcError):
+                    get(request, timeout=SECONDS,
+                        metadata=[("authorization", credential)] if credential else [])
+        self.assertEqual(["%(door)s %(path)s" % line for line in self.refusals()
+                          if line["request"] == "secret_read"], ["rest app/db", "grpc app/db"] * 4)
 
     def test_an_oversized_request_has_its_user_and_path(self) -> None:
         self.enable_auth()

@@ -28,6 +28,8 @@ void call_audit_refusal(struct call *call, enum err e)
 {
     if (call->audited || !call->node->params.audit_log[0])
         return;
+    /* A gRPC call that fails authentication ends without an HTTP refusal, so it is logged here. */
+    audit_log_if_secret_denied(call, e);
     if (call->writes || is_rest_write(call)) {
         audit_log_rejected_write(call, NULL, 0, e);
     } else if (e == ERR_BODY_TOO_LARGE || e == ERR_MESSAGE_TOO_LARGE ||

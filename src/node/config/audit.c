@@ -431,8 +431,10 @@ void audit_log_if_secret_denied(struct call *call, enum err e)
     const struct secret_ask *a = call->rest ? call->rest->secret : NULL;
     if (a && a->verb == SECRET_GET &&
         (e == ERR_PERMISSION_DENIED || e == ERR_USER_EMPTY || e == ERR_AUTH_TOKEN ||
-         e == ERR_REGION_DISTRUST))
+         e == ERR_AUTH_FAILED || e == ERR_AUTH_OLD_REVISION || e == ERR_REGION_DISTRUST)) {
+        call->audited = true;
         audit_log_secret_read(call, a, a->version, e);
+    }
 }
 
 /* Writes a line for one change of an atomic update, as if it had been requested alone. */
