@@ -69,6 +69,18 @@ async function unseal() {
   return now;
 }
 
+// Makes the member load its key again, from its key file, transit server or KMS.
+async function unsealWithoutShares() {
+  try {
+    const now = await call("POST", "/v1/seal/unseal", {});
+    note(now.sealed ? "This member is still sealed." : "This member is unsealed.");
+    return true;
+  } catch (x) {
+    complain(x);
+    return false;
+  }
+}
+
 const KINDS = {
   none: () => "none yet: no secret can be stored",
   static: () => "a key in a file, the same on all members",
@@ -152,8 +164,8 @@ export function sealBanner(changed) {
     else
       say(
         "This member is sealed",
-        "It has no key to decrypt secrets; everything else works. See confman seal status.",
-        [],
+        `Everything but secrets works. It is waiting for ${seal.waits_for ?? "its seal key"}.`,
+        [button("Unseal", then(unsealWithoutShares), { class: "primary" })],
       );
   };
   return node;

@@ -42,7 +42,7 @@ static const char *const hints[ERR_COUNT] = {
                               "versions PATH#` the versions of one"),
     [ERR_SECRET_VERSION] = "`confman secret versions PATH#` shows its versions",
     [ERR_REASON_REQUIRED] = "add --reason TEXT",
-    [ERR_SEALED] = "see `confman seal status`; a server reads its key from --seal-key-file",
+    [ERR_SEALED] = "`confman seal status` shows what the member is waiting for",
     [ERR_SCHEMA_NOT_FOUND] = "`confman schema list` shows the schemas",
     [ERR_SCHEMA_VIOLATED] = "correct the value or its --type; see `confman schema list`",
     [ERR_GUARD_NOT_FOUND] = "`confman guard list` shows the guards",

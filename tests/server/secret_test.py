@@ -251,6 +251,23 @@ class SealTest(unittest.TestCase):
         self.assertEqual(self.ask(node, "GET", "secrets/a").json["data"], {"a": "one"})
         self.assertIn("sealed       no", cli("seal", "rotate"))
 
+    def test_a_member_sealed_by_an_operator_is_told_to_unseal(self):
+        node = sealed_node()
+        self.addCleanup(node.close)
+        node.start()
+
+        def cli(*args):
+            return subprocess.run([confman_bin(), *args, "--endpoint", node.endpoint], text=True,
+                                  stdin=subprocess.DEVNULL, capture_output=True, timeout=30).stdout
+
+        self.assertEqual(self.ask(node, "PUT", "secrets/a", {"a": "one"}).status, 200)
+        self.assertIn("an operator sealed this member", cli("seal", "seal"))
+        advice = " ".join(cli("doctor").split())
+        self.assertIn("confman seal unseal", advice)
+        self.assertNotRegex(advice, "lacks|wrong seal key")
+        self.assertIn("sealed       no", cli("seal", "unseal"))
+        self.assertEqual(self.ask(node, "GET", "secrets/a").status, 200)
+
     def test_another_key_is_sealed_and_the_previous_one_opens(self):
         node = sealed_node()
         self.addCleanup(node.close)

@@ -1,9 +1,24 @@
 // The seal, and the versions of a secret.
 const assert = require("node:assert");
 const fs = require("node:fs");
-const { accessible, api, close, open, put, row, becomes } = require("./browser.js");
+const { accessible, api, close, open, openShop, put, row, becomes } = require("./browser.js");
 
 module.exports = {
+  async job_unseal_a_member_that_has_a_key_file() {
+    const page = await openShop("root");
+    const status = await page.evaluate(async () => {
+      const headers = { "content-type": "application/json" };
+      return (await fetch("/v1/seal/seal", { method: "POST", headers, body: "{}" })).status;
+    });
+    assert.strictEqual(status, 200);
+    await page.visit("#/secrets");
+    await page.see("because an operator sealed this member");
+    await page.hit("Unseal");
+    await page.see("This member is unsealed.");
+    assert.strictEqual((await page.api("seal")).sealed, false);
+    await close(page);
+  },
+
   async secrets_are_revealed_for_a_reason() {
     const page = await open("#/secrets");
     const hidden = async () =>

@@ -483,8 +483,9 @@ static void check_seal(struct doctor_report *r, const struct doctor_member *m)
     if (m->facts.sealed)
         add(r, DOCTOR_SEAL, DOCTOR_WARNING, m, "%s is sealed", m->name)->action =
             arena_format(r->arena,
-                         "It cannot read or write secrets.%s To see which key it lacks: confman "
-                         "seal status --endpoint %.*s",
+                         "It cannot read or write secrets.%s If an operator sealed it, run confman "
+                         "seal unseal against it. To see what it is waiting for: confman seal "
+                         "status --endpoint %.*s",
                          m->id == r->cluster->leader
                              ? " It is the leader, so key rotations wait until it is unsealed."
                              : "",

@@ -135,7 +135,8 @@ static void raise_seal_alarm(struct region *r, const struct remote_region *x)
      * cannot tell which of the two regions has the wrong key. */
     else if (replica_is_leader(r->n))
         region_alarms_raise(r, TROUBLE_SEAL, self,
-                            "The leader of %.*s is sealed: it lacks the current seal key",
+                            "The leader of %.*s is sealed: an operator sealed it, or it lacks the "
+                            "current seal key",
                             SPAN_ARG(self));
 }
 

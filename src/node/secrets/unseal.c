@@ -234,7 +234,7 @@ void seal_describe_why_sealed(struct node *n, struct buf *out)
     if (seal_is_unsealed(n))
         return;
     if (s->by_hand)
-        buf_text(out, "somebody who unseals it again: confman seal unseal");
+        buf_text(out, "confman seal unseal, because an operator sealed this member");
     else if (e == ERR_NOT_FOUND)
         describe_file_wait(n, out);
     else if (e != ERR_OK)
