@@ -58,7 +58,9 @@ class TransactionTest(DiscoveryTest):
         gets = [dict(Verb="get", Key="large/%d" % i) for i in range(2)]
         for first in ([write], [write] + gets):
             ops = [{"KV": op} for op in first + [read] * 60]
-            self.assertEqual(self.call("PUT", "txn", ops)[0], 413)
+            answer = self.call("PUT", "txn", ops)
+            self.assertEqual(answer[0], 413)
+            self.assertIn("a smaller transaction", str(answer))
         self.assertEqual(self.call("GET", "kv/written")[0], 404)
         self.assertEqual(len(self.txn(read, write, read)), 5)
 

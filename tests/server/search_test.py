@@ -213,3 +213,5 @@ class SearchTest(unittest.TestCase):
                       "q=" + "a" * 201, "environment=a&namespace=b", "environment=a/b",
                       "kind=flag&unhealthy=true", "kind=flag&page_token=AGE"):
             self.call("GET", "/v1/search?" + query, status=[400])
+        problem = self.call("GET", "/v1/search?q=" + "a" * 201, status=[400])
+        self.assertIn("search text (q) is longer than 200 bytes", problem["detail"])

@@ -60,5 +60,7 @@ class SpringTest(ServerTest):
         self.assertIn("/spring/APPLICATION/PROFILE", self.ask("shop", 404)["detail"])
         self.assertIn("revision", self.ask("shop/prod/feature-x", 404)["detail"])
         self.ask("shop/a%20b", 400)
-        self.ask(",".join("abcdefghijklmnopq") + "/prod", 404)
+        for path in (",".join("abcdefghijklmnopq") + "/prod",
+                     "shop/" + ",".join("p%d" % i for i in range(33))):
+            self.assertIn("too many names", self.ask(path, 400)["detail"])
         self.ask("shop/prod?x=1", 400)

@@ -547,5 +547,11 @@ void consul_build_error_response(enum err e, const char *detail, struct arena *a
             consul_build_text_response(known[i].status, span_text(known[i].text), out);
             return;
         }
+    /* The usual texts of these two errors advise paging, which Consul's API does not have. */
+    if (!detail && e == ERR_ANSWER_TOO_LARGE)
+        detail = "the response is larger than the server sends at once; request less, for example "
+                 "with a longer key prefix, a filter or a smaller transaction";
+    if (!detail && e == ERR_ANSWERS_FULL)
+        detail = "the server is sending too many large responses; try again later";
     consul_format_response(arena, err_http(e), out, "%s", detail ? detail : err_text(e));
 }

@@ -100,7 +100,9 @@ enum err rest_read_search(const struct http_request *http, struct arena *arena, 
     enum err e = http_query_each(http->query, arena, parse_param, &p);
     if (e != ERR_OK)
         return e;
-    *detail = q->text.len > SEARCH_TEXT_MAX ? "q can have 200 bytes at most" : choose_kinds(&p);
+    *detail = q->text.len > SEARCH_TEXT_MAX
+                  ? "the search text (q) is longer than 200 bytes; shorten it"
+                  : choose_kinds(&p);
     if (!*detail && p.after.len && !read_cursor(q, p.after, arena))
         *detail = "page_token must be the next_page_token of the same search";
     return *detail ? ERR_BAD_REQUEST : ERR_OK;

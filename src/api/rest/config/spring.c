@@ -87,18 +87,25 @@ static struct span with_slashes(struct span name, struct arena *arena)
 }
 
 /* Appends the names of a list such as "a,b". As in Spring, a repeated name keeps its first place.
- * Returns false if there are too many names or an empty one. */
-static bool parse_names(struct span list, struct span *out, size_t *n, size_t max)
+ * Fails if there are too many names or an empty one. */
+static enum err parse_names(struct span list, struct span *out, size_t *n, size_t max,
+                            const char **detail)
 {
     do {
         struct span name = cut(&list, ',');
         if (span_list_contains(out, *n, name))
             continue;
-        if (!name.len || *n == max)
-            return false;
+        if (!name.len)
+            return http_refuse(detail, ERR_NOT_FOUND,
+                               "the path is /spring/APPLICATION/PROFILE or "
+                               "/spring/APPLICATION-PROFILE.yml; separate several names by commas");
+        if (*n == max)
+            return http_refuse(detail, ERR_BAD_REQUEST,
+                               "the path has too many names; the limit is 16 applications and 32 "
+                               "profiles");
         out[(*n)++] = name;
     } while (list.data);
-    return true;
+    return ERR_OK;
 }
 
 /* Parses Spring's label, which is a revision number or a branch name. "main" and "master" select
@@ -153,12 +160,12 @@ static enum err parse_path(struct span path, struct spring_ask *a, struct arena 
     a->name = with_slashes(a->name, arena);
     a->label = with_slashes(a->label, arena);
     a->applications[a->n_applications++] = SPAN(SHARED);
-    if (!parse_names(a->name, a->applications, &a->n_applications, APPLICATIONS_MAX + 1) ||
-        !parse_names(profiles, a->profiles, &a->n_profiles, PROFILES_MAX))
-        return http_refuse(detail, ERR_NOT_FOUND,
-                           "the path is /spring/APPLICATION/PROFILE or "
-                           "/spring/APPLICATION-PROFILE.yml, with up to 16 applications and 32 "
-                           "profiles separated by commas");
+    enum err e =
+        parse_names(a->name, a->applications, &a->n_applications, APPLICATIONS_MAX + 1, detail);
+    if (e == ERR_OK)
+        e = parse_names(profiles, a->profiles, &a->n_profiles, PROFILES_MAX, detail);
+    if (e != ERR_OK)
+        return e;
     for (size_t i = 0; i < a->n_profiles; i++)
         if (!environment_name_is_valid(a->profiles[i]))
             return http_refuse(detail, ERR_BAD_REQUEST, ENVIRONMENT_RULE);
