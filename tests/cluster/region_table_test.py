@@ -38,6 +38,17 @@ class Table(unittest.TestCase):
         self.assertIn("only complete copy", self.eu.cli("region", "remove", "ap", status=1))
         self.ap.cli("region", "rejoin")
 
+    def test_a_region_outside_the_list_keeps_its_local_keys_reachable(self) -> None:
+        share = "region", "share", "outside/", "replicated", "eu", "us"
+        self.ap.cli("put", "outside/k", "local")
+        refusal = self.eu.cli(*share, status=1)
+        self.assertIn("ap has refused", refusal)
+        self.assertIn("even if the region is not on the prefix's list", refusal)
+        self.ap.sees("outside/k", "local")
+        self.ap.cli("del", "outside/k")
+        self.eu.cli(*share)
+        eventually(lambda: self.ap.ask("GET", "keys/outside/k").status == 421)
+
     def test_a_dry_run_fails_as_the_real_run_does(self):
         self.eu.cli("region", "share", "dry/", "replicated")
         self.eu.cli("put", "plain/k", "1")
