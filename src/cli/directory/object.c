@@ -10,6 +10,10 @@ void directory_init_command_state(struct directory_command *r, const struct opti
 {
     *r = (struct directory_command){ .options = *o, .arena = arena };
     r->options.quiet = true;
+    /* These commands read linearizably by default. An explicit level is sent with every request,
+     * and some routes refuse this one. */
+    if (o->consistency && strcmp(o->consistency, "linearizable") == 0)
+        r->options.consistency = NULL;
     arena_open(&r->scratch, &cli_heap);
 }
 
