@@ -29,7 +29,8 @@ REGIONAL = Selection(
     consul=".*", eureka=".*")
 # The writes that are refused with another status than 503. MCP reports errors with 200, and etcd's
 # API does not forward. The test's regions have no cluster CA.
-REFUSED = re.compile("region_(unreachable|elsewhere|mixed)|another region is the home|cluster_ca_")
+REFUSED = re.compile("region_(unreachable|elsewhere|mixed)|another region is the home|on standby|"
+                     "cluster_ca_")
 
 
 def client_of(test, region):
@@ -99,6 +100,7 @@ class StaleCopy(unittest.TestCase):
         eu.do("PUT", "config/k", dict(value="drifted"))
         self.assertIn("Applied", us.cli("apply", folder))
         self.assertEqual(eu.get("config/k")["value"], "wanted")
+        self.assertIn("No changes", us.cli("plan", folder, "--consistency", "linearizable"))
         with both.without(us):
             eu.do("PUT", "config/k", dict(value="drifted"))
             eventually(lambda: not is_connected(us, eu))
@@ -106,29 +108,51 @@ class StaleCopy(unittest.TestCase):
                 self.assertIn("the home region is unavailable", us.cli(verb, folder, status=3))
             self.assertIn("No changes", us.cli("plan", folder, "--consistency", "session"))
 
+    def set_up_routes(self, home):
+        """Creates what the rows of lib.routes expect to exist."""
+        for path in ("environments/prod", "roles/read", "roles/some", "users/some"):
+            home.do("PUT", path, dict(roles=[]) if path.startswith("users") else {})
+        for path in ("mounts/kv", "auth/jwt", "auth/kubernetes"):
+            self.call(home, "sys/" + path, type=path.split("/")[1])
+        self.call(home, "team/data/first", data=dict(a="1"))
+        home.do("POST", "mesh/init", {})
+
+    def assert_refuses_every_shared_write(self, outdated, home):
+        at_home, away = client_of(self, home), client_of(self, outdated)
+        wrong, numbers = [], itertools.count()
+        for one in routes.ROWS:
+            if not routes.writes(one) or one in REGIONAL:
+                continue
+            answer = away.request(one, "root", prepare(at_home, one, next(numbers)))
+            if answer.status != 503 and not REFUSED.search(answer.text):
+                wrong.append("%s: %s" % (label(one), answer))
+        self.assertEqual(wrong, [], "\n".join(wrong))
+
+    @pytest.mark.check
+    def test_no_route_reports_success_on_a_standby_copy_of_the_home(self):
+        both = self.enterContext(Federation(eu=1, us=1))
+        eu = both.join()[0]
+        self.set_up_routes(eu)
+        eu.cli("flag", "set", "beta", '{"enabled": true}')
+        eu.cli("flag", "disable", "beta")
+        eu.cli("snapshot", "save", both.folder + "/backup.snap")
+        eu.cli("flag", "enable", "beta")
+        copy = both.restore_elsewhere(both.folder + "/backup.snap")
+        eventually(lambda: "duplicate" in [a["kind"] for a in copy.get("regions")["alarms"]])
+        self.assertIn("on standby", copy.cli("flag", "disable", "beta", status=1))
+        self.assert_refuses_every_shared_write(copy, eu)
+        copy.do("PUT", "keys/local", "v")
+
     @pytest.mark.check
     def test_no_route_reports_success_without_the_home(self):
         both = self.enterContext(Federation(eu=1, us=1))
         eu, us = both.join()
-        home, away = client_of(self, eu), client_of(self, us)
-        for path in ("environments/prod", "roles/read", "roles/some", "users/some"):
-            eu.do("PUT", path, dict(roles=[]) if path.startswith("users") else {})
-        for path in ("mounts/kv", "auth/jwt", "auth/kubernetes"):
-            self.call(eu, "sys/" + path, type=path.split("/")[1])
-        self.call(eu, "team/data/first", data=dict(a="1"))
-        eu.do("POST", "mesh/init", {})
+        self.set_up_routes(eu)
         text = encrypt(eu, "old-key")
         both.settle()
-        wrong, numbers = [], itertools.count()
         with both.without(us):
             eventually(lambda: not is_connected(us, eu))
-            for one in routes.ROWS:
-                if not routes.writes(one) or one in REGIONAL:
-                    continue
-                answer = away.request(one, "root", prepare(home, one, next(numbers)))
-                if answer.status != 503 and not REFUSED.search(answer.text):
-                    wrong.append("%s: %s" % (label(one), answer))
-            self.assertEqual(wrong, [], "\n".join(wrong))
+            self.assert_refuses_every_shared_write(us, eu)
 
             # Tokens and transit keys remain usable.
             self.assertTrue(decrypts(us, *text))

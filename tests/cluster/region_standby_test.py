@@ -9,10 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from lib.cluster import TOKEN
-from lib.node import confman_bin
 from lib.region_secrets import TEXT, decrypts, encrypt, transit, vault
-from lib.regions import PATIENCE, Federation, Region, eventually, request
+from lib.regions import PATIENCE, Federation, eventually, request
 
 
 def alarm(region, kind):
@@ -33,16 +31,6 @@ def cut_off(f, region):
 
 @pytest.mark.check
 class Standby(unittest.TestCase):
-    def restore_elsewhere(self, f, backup, *flags, number=31):
-        copy = Region("eu", [number], f.proxy, ["--seal-key-file", f.folder + "/seal.key", *flags])
-        m = copy.door
-        self.addCleanup(m.close)
-        subprocess.run([confman_bin(), "snapshot", "restore", backup, "--data-dir", m.data,
-                        "--name", m.name, "--initial-cluster", "%s=%s" % (m.name, m.peer),
-                        "--initial-cluster-token", TOKEN], check=True, capture_output=True)
-        m.start().wait_ready(PATIENCE)
-        return copy
-
     def assert_on_standby(self, region):
         self.assertIn("Two clusters run as eu", alarm(region, "duplicate"))
         for path, body in (("keys/r/refused", "v"), ("config/refused", dict(value=1))):
@@ -69,7 +57,7 @@ class Standby(unittest.TestCase):
         eu.cli("snapshot", "save", f.folder + "/backup.snap")
         epoch = us.get("regions")["epoch"]
 
-        copy = self.restore_elsewhere(f, f.folder + "/backup.snap")
+        copy = f.restore_elsewhere(f.folder + "/backup.snap")
         self.assert_on_standby(copy)
         alarm(us, "duplicate")
         eu.do("PUT", "keys/r/original", "v")
@@ -129,7 +117,7 @@ class Standby(unittest.TestCase):
         eu.do("POST", "mesh/certificate", order)
         f.settle()
         eu.cli("snapshot", "save", f.folder + "/backup.snap")
-        copy = self.restore_elsewhere(f, f.folder + "/backup.snap")
+        copy = f.restore_elsewhere(f.folder + "/backup.snap")
         alarm(copy, "duplicate")
 
         with cut_off(f, eu):
@@ -160,7 +148,7 @@ class Standby(unittest.TestCase):
 
     def replace(self, f, eu, us):
         """Restores eu's backup elsewhere, and makes the copy the region's active cluster."""
-        copy = self.restore_elsewhere(f, f.folder + "/backup.snap")
+        copy = f.restore_elsewhere(f.folder + "/backup.snap")
         copy.cli("region", "rejoin", "--force")
         us.cli("region", "add", "eu", "--peer", copy.peers[0])
         return copy
@@ -397,7 +385,7 @@ class Standby(unittest.TestCase):
 
         with f.without(us):
             f.proxy.tell("cut", 31, us.door.number)  # keeps the copy on standby
-            copy = self.restore_elsewhere(f, f.folder + "/backup.snap")
+            copy = f.restore_elsewhere(f.folder + "/backup.snap")
             written = "own/standby", "their/standby", "count/standby"
             for key in written:
                 copy.do("PUT", "keys/" + key, "only here")
@@ -427,7 +415,7 @@ class Standby(unittest.TestCase):
         eventually(lambda: not eu.get("flags/f").get("local_override"))
         eu.door.kill()
         us.do("PUT", "flags/f", on)
-        copy = self.restore_elsewhere(f, f.folder + "/backup.snap")
+        copy = f.restore_elsewhere(f.folder + "/backup.snap")
         copy.cli("region", "rejoin", "--force")
         us.cli("region", "add", "eu", "--peer", copy.peers[0])
         eventually(lambda: not copy.get("flags/f").get("local_override"))
@@ -449,7 +437,7 @@ class Standby(unittest.TestCase):
             r.do("DELETE", "conflicts/" + conflict["id"])
         eventually(lambda: us.count("confman/resolved/") == 2)
         eu.door.kill()
-        copy = self.restore_elsewhere(f, f.folder + "/backup.snap")
+        copy = f.restore_elsewhere(f.folder + "/backup.snap")
         copy.cli("region", "rejoin", "--force")
         us.cli("region", "add", "eu", "--peer", copy.peers[0])
         eventually(lambda: [c["key"] for c in copy.get("conflicts")["items"]] == ["r/open"])
@@ -476,7 +464,7 @@ class Standby(unittest.TestCase):
         eu.cli("region", "share", "narrowed/", "replicated", "eu", "--force")
         eu.cli("region", "unshare", "unshared/")
         eu.door.kill()
-        copy = self.restore_elsewhere(f, f.folder + "/backup.snap")
+        copy = f.restore_elsewhere(f.folder + "/backup.snap")
         copy.cli("region", "rejoin", "--force")
         us.cli("region", "add", "eu", "--peer", copy.peers[0])
         eventually(lambda: copy.count("confman/conflict/") < 4)
@@ -503,7 +491,7 @@ class Standby(unittest.TestCase):
         eventually(lambda: ap.count("confman/resolved/") == 2)
         eu.door.kill()
         us.door.start().wait_ready(PATIENCE)
-        copy = self.restore_elsewhere(f, f.folder + "/backup.snap", number=41)
+        copy = f.restore_elsewhere(f.folder + "/backup.snap", number=41)
         copy.cli("region", "rejoin", "--force")
         ap.cli("region", "add", "eu", "--peer", copy.peers[0])
         eventually(lambda: copy.count("confman/conflict/") < 2)
@@ -514,7 +502,7 @@ class Standby(unittest.TestCase):
         f.join()[0].cli("snapshot", "save", f.folder + "/backup.snap")
         for m in f.members:
             m.kill()
-        copy = self.restore_elsewhere(f, f.folder + "/backup.snap", number=41)
+        copy = f.restore_elsewhere(f.folder + "/backup.snap", number=41)
         self.assertIn("waits for ap", copy.cli("region", "remove", "us", "--force", status=1))
         copy.cli("region", "remove", "ap", "--force")
         copy.cli("region", "rejoin", "--force")
@@ -542,12 +530,12 @@ class Standby(unittest.TestCase):
         eu.cli("snapshot", "save", f.folder + "/backup.snap")
         us.cli("region", "share", "r/", "replicated")
         f.proxy.tell("cut", 31, us.door.number)
-        standby = self.restore_elsewhere(f, f.folder + "/backup.snap")
+        standby = f.restore_elsewhere(f.folder + "/backup.snap")
         standby.do("PUT", "keys/r/mine", "v")
         standby.cli("snapshot", "save", f.folder + "/standby.snap")
         for region in standby, eu:
             region.door.kill()
-        copy = self.restore_elsewhere(f, f.folder + "/standby.snap", number=32)
+        copy = f.restore_elsewhere(f.folder + "/standby.snap", number=32)
         copy.cli("region", "rejoin", "--force")
         us.cli("region", "add", "eu", "--peer", copy.peers[0])
         eventually(lambda: [c["key"] for c in copy.get("conflicts")["items"]] == ["r/mine"])
@@ -560,7 +548,7 @@ class Standby(unittest.TestCase):
         eu.door.kill()
         us.cli("region", "remove", "eu", "--force")
         us.cli("region", "share", "r/", "replicated")
-        copy = self.restore_elsewhere(f, f.folder + "/backup.snap")
+        copy = f.restore_elsewhere(f.folder + "/backup.snap")
         alarm(copy, "removed")
         copy.cli("region", "rejoin")
         eventually(lambda: [c["key"] for c in copy.get("conflicts")["items"]] == ["r/mine"])
@@ -572,7 +560,7 @@ class Standby(unittest.TestCase):
         eu.cli("flag", "set", "sale", '{"enabled": true}')
         f.settle()
         eu.cli("snapshot", "save", f.folder + "/backup.snap")
-        copy = self.restore_elsewhere(f, f.folder + "/backup.snap", failover)
+        copy = f.restore_elsewhere(f.folder + "/backup.snap", failover)
         eventually(lambda: copy.door.metrics()["confman_region_fenced"] == 1)
         alarm(copy, "duplicate")
         self.assertIn("on standby", copy.cli("flag", "disable", "sale", status=1))
@@ -586,7 +574,7 @@ class Standby(unittest.TestCase):
         eu.cli("region", "share", "r/", "replicated")
         f.settle()
         eu.cli("snapshot", "save", f.folder + "/backup.snap")
-        copy = self.restore_elsewhere(f, f.folder + "/backup.snap")
+        copy = f.restore_elsewhere(f.folder + "/backup.snap")
         self.assert_on_standby(copy)
         eu.do("PUT", "keys/r/original", "v")
         us.sees("r/original", "v")

@@ -6,7 +6,7 @@ import os
 import subprocess
 import tempfile
 
-from lib.cluster import Member, free_port
+from lib.cluster import TOKEN, Member, free_port
 from lib.etcd_api import pb
 from lib.node import confman_bin, wait_until
 from lib.proxy import Proxy
@@ -109,6 +109,18 @@ class Federation(contextlib.ExitStack):
                        and all(r["state"] == "up" and (r["self"] or r["connected"])
                                for r in v["regions"]) for v in views)
         eventually(same, "the regions agree")
+
+    def restore_elsewhere(self, backup, *flags, number=31):
+        """Starts a new cluster from a backup of the region eu, and returns it."""
+        copy = Region("eu", [number], self.proxy,
+                      ["--seal-key-file", self.folder + "/seal.key", *flags])
+        m = copy.door
+        self.callback(m.close)
+        subprocess.run([confman_bin(), "snapshot", "restore", backup, "--data-dir", m.data,
+                        "--name", m.name, "--initial-cluster", "%s=%s" % (m.name, m.peer),
+                        "--initial-cluster-token", TOKEN], check=True, capture_output=True)
+        m.start().wait_ready(PATIENCE)
+        return copy
 
     @contextlib.contextmanager
     def without(self, region):

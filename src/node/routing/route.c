@@ -62,6 +62,15 @@ static int64_t earlier_attempt(const struct routing_call_state *x)
     return x->has_id && !x->reads ? region_find_revision_by_request_id(s, x->id) : 0;
 }
 
+/* Rejects a REST write to shared keys before it is planned. The copy of a cluster on standby is
+ * outdated, so a handler could find nothing to change and report success without proposing
+ * anything. Writes through etcd's API are always proposed, and on_propose_shared rejects them. */
+static bool reject_write_on_standby(const struct routing_call_state *x)
+{
+    return x->call->rest && !x->reads && x->key.len &&
+           routing_reject_on_standby(x->call, ERR_REGION_JOINING);
+}
+
 static void run_here(struct routing_call_state *x)
 {
     int64_t revision = earlier_attempt(x);
@@ -71,7 +80,7 @@ static void run_here(struct routing_call_state *x)
         quorum_begin_request(x);
     else if (revision)
         routing_reject_call(x->call, ERR_REGION_REPEATED, "revision %lld", (long long)revision);
-    else if (session_check_freshness(x))
+    else if (!reject_write_on_standby(x) && session_check_freshness(x))
         x->go_on(x->call);
 }
 
