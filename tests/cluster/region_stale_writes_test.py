@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import json
 import os
+import pathlib
 import re
 import unittest
 
@@ -107,6 +108,9 @@ class StaleCopy(unittest.TestCase):
             for verb in ("plan", "apply"):
                 self.assertIn("the home region is unavailable", us.cli(verb, folder, status=3))
             self.assertIn("No changes", us.cli("plan", folder, "--consistency", "session"))
+            configs = pathlib.Path(folder, "configs", "default.yaml")
+            configs.write_text(configs.read_text().replace("wanted", "other"))
+            self.assertIn("may miss changes", us.cli("apply", folder, status=1))
 
     def set_up_routes(self, home):
         """Creates what the rows of lib.routes expect to exist."""

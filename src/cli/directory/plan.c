@@ -100,7 +100,7 @@ static int read_change_log(struct directory_command *r)
 }
 
 /* A copy that may be outdated cannot show that nothing has to change. A plan with changes goes on,
- * because it may switch flags off, which works without the home region. */
+ * so that the user sees them. Its changes to shared objects then fail their dry run. */
 static int check_stale_plan(const struct directory_command *r)
 {
     if (!r->changes.n)
