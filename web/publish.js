@@ -238,6 +238,9 @@ async function createBase(item) {
   item.from = { type: "json", value, version: done.items[0].version };
 }
 
+// After a server error or a rate limit, the same request may succeed later.
+const isLasting = (e) => e.status < 500 && e.status !== 429;
+
 /** The reasons of a refusal, as sentences. */
 export function reasonsOf(e) {
   if (e.code === "guard_rollout")
@@ -414,7 +417,7 @@ export function review({
           checkbox(offer, false, () => ((consent[waiver] = true), (judging = judge()))),
         ),
     );
-    go.disabled = e ? e.status < 500 || !direct : false;
+    go.disabled = e ? isLasting(e) || !direct : false;
     second.disabled = go.disabled && e.code !== "guard_rollout";
     label();
     Promise.resolve(clients).then((more) => verdicts.append(...more.filter(Boolean)));
@@ -430,7 +433,7 @@ export function review({
   async function refused(e) {
     // The checks are out of date, for example because somebody has added a guard. They also run
     // again after the rollout dialog is cancelled, because that dialog may have shown a refusal.
-    if (e.shown || (e.status < 500 && ![401, 412].includes(e.status))) await (judging = judge());
+    if (e.shown || (isLasting(e) && ![401, 412].includes(e.status))) await (judging = judge());
     if (!e.shown) passed.remove();
     if (e.status !== 412) return withFaults(e);
     const text = await rebase(items);

@@ -54,6 +54,20 @@ module.exports = {
     await close(page);
   },
 
+  async a_rate_limited_change_can_be_published_again() {
+    await put("limited/limit", 1);
+    const page = await reviewed("limited/limit", "2");
+    const detail = "the rate limit is exceeded";
+    await page.route("**/v1/txn*", (route) => route.fulfill({ status: 429, json: { detail } }));
+    await page.hit("Publish");
+    await page.locator("dialog .problem:not([hidden])").waitFor();
+    await page.unroute("**/v1/txn*");
+    await page.hit("Publish");
+    await page.see("published as version 2");
+    page.wrong = page.wrong.filter((x) => !x.includes("status of 429"));
+    await close(page);
+  },
+
   async a_guard_added_during_the_review_is_shown_once() {
     await put("late/limit", 1);
     const page = await reviewed("late/limit", "2");
