@@ -1,26 +1,49 @@
 /* Tracks how stale this member's state may be: the time since the last moment at which it is known
- * to have applied every committed entry. */
+ * to have applied every committed entry.
+ *
+ * A follower cannot tell how long a message from the leader was in transit, so a heartbeat does not
+ * limit its staleness. A read index does, without synchronized clocks: it covers every entry that
+ * was committed before the follower sent the request. */
 #include "node/replica/replica_int.h"
 
-/* Updates the last time at which this member is known to have been up to date. It remembers one
- * commit index and when it was current, and advances to that time once the index is applied. Newer
- * commit indexes are ignored meanwhile; otherwise a member that always lags slightly would never
- * appear to catch up. */
+/* How often a follower requests a read index if no read does. Each request costs the leader one
+ * round of heartbeats. A longer interval would add to the age of other regions' copies, because a
+ * follower reports its staleness to them. */
+enum { CONFIRM_INTERVAL_MS = 200 };
+
+/* Advances to the time of `newest` once its index is applied. It remembers one index that is not
+ * applied yet, and ignores newer ones meanwhile; otherwise a member that always lags slightly would
+ * never appear to catch up. */
+static void advance(struct applied_time *t, struct raft_known newest, uint64_t applied)
+{
+    if (t->due.at_ms && t->due.index <= applied) {
+        t->at_ms = t->due.at_ms;
+        t->due.at_ms = 0;
+    }
+    if (t->due.at_ms || newest.at_ms <= t->at_ms)
+        return;
+    if (newest.index <= applied)
+        t->at_ms = newest.at_ms;
+    else
+        t->due = newest;
+}
+
 void replica_update_staleness(struct node *n)
 {
     struct age *a = &n->state.replica->age;
-    uint64_t applied = n->machine.applied_index;
-    if (a->due.at_ms && a->due.index <= applied) {
-        a->known_ms = a->due.at_ms;
-        a->due.at_ms = 0;
-    }
-    if (a->due.at_ms)
-        return;
-    struct raft_known k = raft_known(n->state.replica->raft);
-    if (k.at_ms > a->known_ms && k.index <= applied)
-        a->known_ms = k.at_ms;
-    else if (k.at_ms > a->known_ms)
-        a->due = k;
+    struct raft_known known = raft_known(n->state.replica->raft);
+    /* While a Raft update is being handled, the stored role may be out of date. */
+    bool leads = replica_is_leader(n) && !n->state.replica->taking;
+    advance(&a->reported, known, n->machine.applied_index);
+    advance(&a->confirmed, leads ? known : a->read_index, n->machine.applied_index);
+}
+
+void replica_refresh_staleness(struct node *n)
+{
+    struct replica *r = n->state.replica;
+    if (forward_can_reach_leader(n) &&
+        loop_lasting_ms() - r->forward.read_sent_ms >= CONFIRM_INTERVAL_MS)
+        forward_request_read_index(n);
 }
 
 /* ---- stalls ---- */
@@ -42,11 +65,11 @@ static int64_t stall_unit_ms(const struct node *n)
 static bool is_behind(const struct node *n)
 {
     const struct replica *r = n->state.replica;
-    const struct age *a = &r->age;
+    const struct applied_time *t = replica_is_leader(n) ? &r->age.reported : &r->age.confirmed;
     int64_t before_ms = loop_lasting_ms() - BEHIND * stall_unit_ms(n);
     if (replica_is_leader(n))
-        return a->due.at_ms && a->due.at_ms < before_ms && a->due.index > r->update.commit_index;
-    return !a->known_ms || a->known_ms < before_ms;
+        return t->due.at_ms && t->due.at_ms < before_ms && t->due.index > r->update.commit_index;
+    return !t->at_ms || t->at_ms < before_ms;
 }
 
 bool replica_is_stalled(const struct node *n)
@@ -69,7 +92,8 @@ void replica_check_for_stall(struct node *n)
     } else if (!a->behind_ms) {
         a->behind_ms = now;
     } else if (now - a->behind_ms >= BEHIND * unit) {
-        a->stalled = was || now - (a->known_ms ? a->known_ms : a->behind_ms) >= STALLED * unit;
+        int64_t since_ms = a->confirmed.at_ms ? a->confirmed.at_ms : a->behind_ms;
+        a->stalled = was || now - since_ms >= STALLED * unit;
     }
     if (a->stalled && !was)
         slog(SLOG_WARN,
@@ -89,14 +113,13 @@ uint64_t replica_count_unapplied_entries(const struct node *n)
 
 bool replica_has_caught_up_once(const struct node *n)
 {
-    return replica_is_leader(n) || n->state.replica->age.known_ms ||
-           replica_has_applied_known_commit(n);
+    return replica_is_leader(n) || n->state.replica->age.confirmed.at_ms;
 }
 
 /* ---- the age ---- */
 
-/* Estimates the state's staleness after startup, before any leader has reported a commit index. The
- * estimate is the time since the newest write, when the state was certainly up to date. */
+/* Estimates the state's staleness after startup, before any leader has confirmed a commit index.
+ * The estimate is the time since the newest write, when the state was certainly up to date. */
 static int64_t since_last_write(const struct node *n)
 {
     struct kv_cursor newest = { .revision = kv_revision(n->machine.kv) };
@@ -110,24 +133,24 @@ int64_t replica_staleness_ms(struct node *n)
 {
     struct age *a = &n->state.replica->age;
     int64_t turn = loop_now_ms(n->loop);
-    if (a->turn_ms == turn)
-        return a->age_ms;
-    a->turn_ms = turn;
-    replica_update_staleness(n);
-    int64_t now = loop_lasting_ms();
+    if (a->turn_ms != turn) {
+        a->turn_ms = turn;
+        a->now_ms = loop_lasting_ms();
+        replica_update_staleness(n);
+    }
     if (n->state.replica->cluster.alone && n->state.replica->update.role == RAFT_LEADER)
         /* If this member is the only voter, its state is never stale: no client can have seen an
          * entry that this member has not applied. */
-        a->age_ms = 0;
-    else if (!a->known_ms)
-        a->age_ms = since_last_write(n);
-    else
-        a->age_ms = now > a->known_ms ? now - a->known_ms : 0;
-    return a->age_ms;
+        return 0;
+    if (!a->confirmed.at_ms)
+        return since_last_write(n);
+    return a->now_ms > a->confirmed.at_ms ? a->now_ms - a->confirmed.at_ms : 0;
 }
 
 bool replica_is_caught_up(struct node *n)
 {
-    return n->state.replica->age.known_ms &&
-           replica_staleness_ms(n) < n->params.election_timeout_ms / 2;
+    const struct age *a = &n->state.replica->age;
+    int64_t limit_ms = n->params.election_timeout_ms / 2;
+    bool is_recent = replica_staleness_ms(n) < limit_ms; /* also updates `a` */
+    return a->confirmed.at_ms && (is_recent || a->now_ms - a->reported.at_ms < limit_ms);
 }

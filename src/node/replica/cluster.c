@@ -422,7 +422,7 @@ static bool state_predates_self(const struct node *n)
 bool cluster_is_catching_up_after_join(const struct node *n)
 {
     const struct replica *r = n->state.replica;
-    if (r->age.known_ms || replica_has_applied_known_commit(n))
+    if (r->age.reported.at_ms || replica_has_applied_known_commit(n))
         return false;
     return ((n->params.join[0] || n->params.auto_join) && r->ready_index == 0) ||
            state_predates_self(n);

@@ -271,6 +271,16 @@ static void forward_renewal(struct node *n, const struct reader *r)
     peers_send(n, n->state.replica->update.leader, &f);
 }
 
+uint64_t forward_request_read_index(struct node *n)
+{
+    struct ask a = { .type = PEER_READ, .sent_ms = loop_lasting_ms() };
+    struct peer_frame frame = { .type = PEER_READ };
+    frame.read.id = add_request(n, a);
+    n->state.replica->forward.read_sent_ms = a.sent_ms;
+    peers_send(n, n->state.replica->update.leader, &frame);
+    return frame.read.id;
+}
+
 static void forward_queued_reads(struct node *n)
 {
     struct forward *f = &n->state.replica->forward;
@@ -287,12 +297,9 @@ static void forward_queued_reads(struct node *n)
     f->gathered.n = 0;
     if (!b.readers.n)
         return;
-    struct ask a = { .type = PEER_READ };
-    struct peer_frame frame = { .type = PEER_READ };
-    b.id = frame.read.id = add_request(n, a);
+    b.id = forward_request_read_index(n);
     VEC_PUSH(&f->batches, &n->alloc, b);
     n->metrics.reads_forwarded += b.readers.n;
-    peers_send(n, n->state.replica->update.leader, &frame);
 }
 
 /* Resends reads to the new leader. A former leader that hangs keeps its connection open but never
@@ -339,6 +346,7 @@ void forward_process_reads(struct node *n)
         request_local_read_index(n);
     else if (f->gathered.n && forward_can_reach_leader(n))
         forward_queued_reads(n);
+    replica_update_staleness(n); /* so that the responses report the age of their read index */
     serve_ready(n);
     if (replica_is_stalled(n))
         fail_stalled_reads(n);
@@ -367,6 +375,8 @@ static void on_read_index(struct node *n, uint64_t from, const struct peer_read_
     struct ask a;
     if (!complete_request(n, m->id, from, PEER_READ, &a))
         return;
+    if (m->err == ERR_OK)
+        n->state.replica->age.read_index = (struct raft_known){ m->index, a.sent_ms };
     for (size_t k = f->batches.n; k-- > 0;) {
         struct read_batch *b = &f->batches.items[k];
         if (b->here || b->id != m->id)

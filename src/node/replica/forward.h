@@ -71,6 +71,7 @@ struct ask {
     uint64_t peer;
     struct proposal proposal;
     int64_t lease;
+    int64_t sent_ms; /* for PEER_READ, from loop_lasting_ms */
 };
 
 /* A read or lease renewal that waits for a read index. */
@@ -97,6 +98,7 @@ struct forward {
     VEC(struct reader) gathered; /* readers that are not in a batch yet */
     VEC(struct read_batch) batches;
     uint64_t read_id;
+    int64_t read_sent_ms; /* when the last PEER_READ was sent, from loop_lasting_ms */
 };
 
 void forward_open(struct node *n);
@@ -109,6 +111,9 @@ void forward_fail_pending_requests(struct node *n); /* at shutdown, fails all pe
 void forward_command_to_leader(struct node *n, struct span command, struct proposal p);
 void forward_membership_change(struct node *n, uint64_t base_digest, struct span members,
                                struct proposal p);
+/* Requests a read index from the leader, and returns the request's id. The response updates this
+ * member's staleness, even if no read waits for it. */
+uint64_t forward_request_read_index(struct node *n);
 
 /* ---- responses, and requests from other members ---- */
 

@@ -156,6 +156,7 @@ static bool on_iteration(struct node *n)
     bool more = upkeep_step(n);
     proposer_process_pending(n);
     cluster_version_try_raise(n);
+    replica_refresh_staleness(n);
     member_health_on_iteration(n);
     reconfigure_advance_requests(n);
     cluster_propose_member_details(n);

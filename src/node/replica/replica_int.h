@@ -70,14 +70,23 @@ struct compactor {
     size_t first, n;
 };
 
-/* Tracks how stale this member's state may be (age.c). */
-struct age {
+/* The time of the newest commit index that this member has applied. */
+struct applied_time {
     /* A known commit index that this member has not applied yet; due.at_ms is 0 if there is
      * none. */
     struct raft_known due;
-    /* All entries that were committed by this time have been applied here; 0 if unknown. */
-    int64_t known_ms;
-    int64_t turn_ms, age_ms; /* the cached age, and the loop time when it was computed */
+    int64_t at_ms; /* 0 if unknown */
+};
+
+/* Tracks how stale this member's state may be (age.c). */
+struct age {
+    /* All entries that were committed by this time have been applied here. */
+    struct applied_time confirmed;
+    /* On a follower: when the commit index arrived, however long it was in transit. This shows
+     * whether the member keeps up with what it receives. */
+    struct applied_time reported;
+    struct raft_known read_index; /* the last one from a leader, and when it was requested */
+    int64_t turn_ms, now_ms;      /* a loop time, and loop_lasting_ms cached at that time */
     int64_t behind_ms;       /* since when this follower has been behind; 0 if it is not */
     bool stalled;
 };
@@ -276,6 +285,8 @@ void proposer_on_raft_timer(void *context);
 void proposer_on_commit_timer(void *context);
 
 void replica_update_staleness(struct node *n); /* called when Raft may know a newer commit index */
+/* On a follower: requests a read index if none was requested recently. */
+void replica_refresh_staleness(struct node *n);
 void replica_check_for_stall(struct node *n);  /* called every second */
 
 /* ---- space.c ---- */
