@@ -34,7 +34,7 @@ struct span arena_format_span(struct arena *a, const char *format, ...)
     return text;
 }
 
-struct span arena_join(struct arena *a, const struct span *parts, size_t n)
+struct span arena_concat_spans(struct arena *a, const struct span *parts, size_t n)
 {
     size_t len = 0;
     for (size_t i = 0; i < n; i++)

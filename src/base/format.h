@@ -9,8 +9,8 @@ __attribute__((format(printf, 2, 3))) struct span arena_format_span(struct arena
 __attribute__((format(printf, 2, 0))) struct span arena_vformat(struct arena *a, const char *format,
                                                                 va_list args);
 
-struct span arena_join(struct arena *a, const struct span *parts, size_t n);
+struct span arena_concat_spans(struct arena *a, const struct span *parts, size_t n);
 /* Concatenates the span arguments into the arena `a`. */
 #define ARENA_JOIN(a, ...)                                                                         \
-    arena_join(a, (const struct span[]){ __VA_ARGS__ },                                            \
-               sizeof((const struct span[]){ __VA_ARGS__ }) / sizeof(struct span))
+    arena_concat_spans(a, (const struct span[]){ __VA_ARGS__ },                                    \
+                       sizeof((const struct span[]){ __VA_ARGS__ }) / sizeof(struct span))

@@ -41,34 +41,36 @@ json_t *cli_send_batch_request(const struct options *o, const char *method, long
     return a;
 }
 
-int cli_poll_batch_until_finished(const struct options *o, json_t **a)
+int cli_poll_batch_until_finished(const struct options *o, json_t **batch)
 {
     const struct timespec pause = { .tv_nsec = POLL_MS * 1000000L };
-    long long id = jsonr_get_integer(*a, "id");
+    long long id = jsonr_get_integer(*batch, "id");
     int status = EXIT_DONE;
-    for (int i = 1; status == EXIT_DONE && *a; i++) {
-        const char *state = jsonr_get_string(*a, "state");
-        long long n = jsonr_get_integer(*a, "changed"), left = jsonr_get_integer(*a, "left");
+    for (int i = 1; status == EXIT_DONE && *batch; i++) {
+        const char *state = jsonr_get_string(*batch, "state");
+        long long n = jsonr_get_integer(*batch, "changed"),
+                  left = jsonr_get_integer(*batch, "left");
         if (strcmp(state, "done") == 0 || strcmp(state, "stopped") == 0)
             break;
         if (i % POLLS_PER_REPORT == 0 && isatty(STDERR_FILENO))
             fprintf(stderr, "%lld of %lld changes are written\n", n, n + left);
         nanosleep(&pause, NULL);
-        json_decref(*a);
-        *a = cli_send_batch_request(o, "GET", id, "", &status);
+        json_decref(*batch);
+        *batch = cli_send_batch_request(o, "GET", id, "", &status);
     }
     if (status != EXIT_DONE)
         return cli_error(status, "the batch continues on the server; see confman batch show %lld",
                          id);
-    if (strcmp(jsonr_get_string(*a, "state"), "stopped") != 0) {
-        cli_warn_of_local_overrides_in_result(o, *a);
+    if (strcmp(jsonr_get_string(*batch, "state"), "stopped") != 0) {
+        cli_warn_of_flag_overrides_in_result(o, *batch);
         return EXIT_DONE;
     }
     return cli_error(EXIT_REFUSED,
                      "%s. %lld of %lld changes are written: confman batch resume %lld "
                      "continues, batch undo %lld reverts them",
-                     jsonr_get_string(*a, "why"), jsonr_get_integer(*a, "changed"),
-                     jsonr_get_integer(*a, "changed") + jsonr_get_integer(*a, "left"), id, id);
+                     jsonr_get_string(*batch, "why"), jsonr_get_integer(*batch, "changed"),
+                     jsonr_get_integer(*batch, "changed") + jsonr_get_integer(*batch, "left"), id,
+                     id);
 }
 
 int cli_send_bulk_write(const struct options *o, struct buf *path, struct span body,
@@ -81,20 +83,20 @@ int cli_send_bulk_write(const struct options *o, struct buf *path, struct span b
     if (status == EXIT_DONE && json_object_get(*out, "state"))
         return cli_poll_batch_until_finished(o, out);
     if (status == EXIT_DONE)
-        cli_warn_of_local_overrides_in_result(o, *out);
+        cli_warn_of_flag_overrides_in_result(o, *out);
     return status;
 }
 
-void cli_print_batch_result(const struct options *o, const json_t *a)
+void cli_print_batch_result(const struct options *o, const json_t *batch)
 {
     if (o->json) {
-        door_print(a, false);
+        door_print(batch, false);
         putchar('\n');
         return;
     }
-    if (!json_object_get(a, "state"))
-        print_changes(a);
-    print_summary(a);
+    if (!json_object_get(batch, "state"))
+        print_changes(batch);
+    print_summary(batch);
 }
 
 int cli_run_bulk_write(const struct options *o, struct buf *path, struct span body)

@@ -238,7 +238,8 @@ int cli_check_environment_typo(const struct options *o)
 
 /* ---- local overrides of flags ---- */
 
-void cli_warn_of_local_override(const struct options *o, const char *environment, const char *name)
+void cli_warn_if_flag_overridden_in_region(const struct options *o, const char *environment,
+                                           const char *name)
 {
     struct buf path;
     buf_open(&path, &cli_heap);
@@ -279,8 +280,8 @@ static bool is_flag_change(const json_t *change)
     return span_is(jsonr_get_text(change, "kind"), "flag");
 }
 
-void cli_warn_of_local_overrides(const struct options *o, const json_t *changes,
-                                 const char *environment, bool incomplete)
+void cli_warn_of_flag_overrides_in_changes(const struct options *o, const json_t *changes,
+                                           const char *environment, bool incomplete)
 {
     size_t i, flags = 0;
     json_t *change;
@@ -295,20 +296,21 @@ void cli_warn_of_local_overrides(const struct options *o, const json_t *changes,
     {
         const char *own = json_string_value(json_object_get(change, "environment"));
         if (is_flag_change(change))
-            cli_warn_of_local_override(o, own ? own : environment, jsonr_get_string(change, "key"));
+            cli_warn_if_flag_overridden_in_region(o, own ? own : environment,
+                                                  jsonr_get_string(change, "key"));
     }
     if (incomplete)
         cli_error(EXIT_DONE, "warning: local overrides keep some flags off in this region, even if "
                              "this command switched them on; see confman region status");
 }
 
-void cli_warn_of_local_overrides_in_result(const struct options *o, const json_t *result)
+void cli_warn_of_flag_overrides_in_result(const struct options *o, const json_t *result)
 {
     const json_t *items = json_object_get(result, "items");
     if (jsonr_get_bool(result, "local_override"))
         cli_error(EXIT_DONE, "warning: %s", terminal_escape(jsonr_get_string(result, "warning")));
     else if (!jsonr_get_bool(result, "dry_run"))
-        cli_warn_of_local_overrides(o, items, NULL,
-                                    jsonr_get_integer(result, "changed") >
-                                        (long long)json_array_size(items));
+        cli_warn_of_flag_overrides_in_changes(o, items, NULL,
+                                              jsonr_get_integer(result, "changed") >
+                                                  (long long)json_array_size(items));
 }

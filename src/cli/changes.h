@@ -21,20 +21,21 @@ int cli_send_bulk_write(const struct options *o, struct buf *path, struct span b
  * the result. */
 json_t *cli_send_batch_request(const struct options *o, const char *method, long long id,
                                const char *verb, int *status);
-/* Polls a batch until it is done or stopped. *a holds the batch's state, and is replaced at each
- * poll. */
-int cli_poll_batch_until_finished(const struct options *o, json_t **a);
-void cli_print_batch_result(const struct options *o, const json_t *a);
+/* Polls a batch until it is done or stopped. *batch holds the batch's state, and is replaced at
+ * each poll. */
+int cli_poll_batch_until_finished(const struct options *o, json_t **batch);
+void cli_print_batch_result(const struct options *o, const json_t *batch);
 
 /* Warns if a local override keeps a flag off that was just written. The home region answers the
  * write, and does not know of this region's overrides. */
-void cli_warn_of_local_override(const struct options *o, const char *environment, const char *name);
+void cli_warn_if_flag_overridden_in_region(const struct options *o, const char *environment,
+                                           const char *name);
 /* Does the same for the flags in an array of changes. `environment` applies to changes that name
  * none. Set `incomplete` if more was written than the array lists. */
-void cli_warn_of_local_overrides(const struct options *o, const json_t *changes,
-                                 const char *environment, bool incomplete);
+void cli_warn_of_flag_overrides_in_changes(const struct options *o, const json_t *changes,
+                                           const char *environment, bool incomplete);
 /* Does the same for the response to a transaction, import, rollback or batch. */
-void cli_warn_of_local_overrides_in_result(const struct options *o, const json_t *result);
+void cli_warn_of_flag_overrides_in_result(const struct options *o, const json_t *result);
 
 /* Catches a mistyped --environment before a write creates it. If the name is new but resembles an
  * existing one, asks for confirmation on a terminal, and otherwise prints a warning. Returns

@@ -162,7 +162,7 @@ static long receive(struct client *c, struct buf *plain)
 /* The usual hints name connection options, which commands such as join do not have. */
 static void print_hint(const struct client *c, const char *why)
 {
-    if (connection_suggest_context_ca(c->options, why))
+    if (connection_print_hint_to_use_context_ca(c->options, why))
         return;
     if (!c->options->of || !c->options->of->offline)
         cli_print_error_hint(why);
@@ -305,7 +305,7 @@ struct client *client_open(const struct options *o)
     }
     while (!connected && endpoints_next(&rest, one)) {
         if (!connection_is_pinned_to_member(o))
-            endpoints_skip_unresponsive(o, &rest, one);
+            endpoints_fail_over_if_unresponsive(o, &rest, one);
         connected = open_one(c, o, one, why);
         if (!connected && (!*rest || (!cli_errors_are_muted() && endpoint_is_first_failure(one)))) {
             cli_error(EXIT_UNREACHABLE, "%s: cannot connect: %s%s", one,
@@ -316,7 +316,7 @@ struct client *client_open(const struct options *o)
     }
     if (connected && reported && connection_is_pinned_to_member(o))
         cli_error(EXIT_DONE, "warning: this command applies to the member at %s instead", one);
-    if (!connected && !connection_suggest_other_members(o, why))
+    if (!connected && !connection_print_hint_to_try_other_members(o, why))
         print_hint(c, why);
     if (connected) {
         c->untried = rest;
@@ -427,7 +427,7 @@ static bool leave_silent_member(struct client *c)
         poll(&input, 1, readiness_timeout_ms(o)) != 0)
         return false;
     memcpy(one, c->endpoint, sizeof(one));
-    if (!endpoints_skip_unresponsive(o, &rest, one) || !trusts(c, one))
+    if (!endpoints_fail_over_if_unresponsive(o, &rest, one) || !trusts(c, one))
         return false;
     struct client *next = open_at(o, one);
     if (!next)

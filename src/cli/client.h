@@ -89,7 +89,7 @@ int cli_report_timeout(const struct options *o, const char *endpoint, bool loggi
 
 /* Prints an error response and returns EXIT_REFUSED. Vault's API answers an empty list with 404 and
  * no errors; for that, sets *answer to {} and returns EXIT_DONE. */
-int cli_print_http_error(const struct options *o, int http, const char *request_id,
+int cli_print_http_error(const struct options *o, int http_status, const char *request_id,
                          struct span *answer);
 
 /* ---- own_keys.c: the server's own keys ---- */

@@ -309,7 +309,7 @@ int connection_resolve_options(struct options *o, struct arena *arena)
     return status;
 }
 
-int connection_resolve_source_cluster(struct options *o, struct arena *arena)
+int connection_resolve_source_cluster_options(struct options *o, struct arena *arena)
 {
     struct typed_credentials typed = list_typed(o);
     const struct context *target = o->context;
@@ -450,7 +450,7 @@ struct member_list connection_list_members(const struct options *o, struct arena
 
 /* After a refused connection, prints the addresses of the context's other members, if the command
  * has not tried them all. This replaces the usual hint to start a server. */
-bool connection_suggest_other_members(const struct options *o, const char *error)
+bool connection_print_hint_to_try_other_members(const struct options *o, const char *error)
 {
     const char *members = o->context ? o->context->members : NULL;
     if (!members || !strstr(error, "Connection refused") ||
@@ -461,7 +461,7 @@ bool connection_suggest_other_members(const struct options *o, const char *error
     return true;
 }
 
-bool connection_suggest_context_ca(const struct options *o, const char *error)
+bool connection_print_hint_to_use_context_ca(const struct options *o, const char *error)
 {
     if (!o->unused_context || !(strstr(error, "speaks TLS here") || strstr(error, "or wants TLS") ||
                                 strstr(error, "certificate verify failed")))

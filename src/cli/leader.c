@@ -168,8 +168,8 @@ static bool is_slow_with_leader(const struct options *o, const char *endpoint)
     return last.has_leader;
 }
 
-bool endpoints_skip_unresponsive(const struct options *o, const char **list,
-                                 char out[TCP_ADDRESS_MAX])
+bool endpoints_fail_over_if_unresponsive(const struct options *o, const char **list,
+                                         char out[TCP_ADDRESS_MAX])
 {
     char page[READINESS_BYTES_MAX] = "", next[TCP_ADDRESS_MAX], other[TCP_ADDRESS_MAX];
     const char *after_other = NULL;

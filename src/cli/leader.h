@@ -33,8 +33,8 @@ enum err endpoint_check_readiness(const struct options *o, const char *endpoint)
  *
  * If a replacement is picked, copies it to `out`, advances *list past it, prints a warning and
  * returns true. */
-bool endpoints_skip_unresponsive(const struct options *o, const char **list,
-                                 char out[TCP_ADDRESS_MAX]);
+bool endpoints_fail_over_if_unresponsive(const struct options *o, const char **list,
+                                         char out[TCP_ADDRESS_MAX]);
 /* Copies the first endpoint in *list that has a leader to `out`, and advances *list past it.
  * Returns false if there is none. If `reason` is ERR_UNHEALTHY, the endpoint must also be ready. */
 bool endpoints_find_one_with_leader(const struct options *o, enum err reason, const char **list,

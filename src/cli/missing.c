@@ -48,14 +48,14 @@ bool cli_prefix_has_no_keys(const struct options *o, const char *environment, co
     return is_empty(o, &path, flag ? "flags" : "items");
 }
 
-int cli_report_no_history(const struct options *o, int status, const char *name)
+int cli_print_no_history_message(const struct options *o, int exit_status, const char *name)
 {
     const char *kind = is_about_flags(o) ? "flag" : "config";
     const char *environment = option_text(o, "environment");
-    return cli_error(status,
+    return cli_error(exit_status,
                      "%s%s %s has no history in environment %s; `confman %s list%s%s` shows the "
                      "names, and where an inherited one comes from",
-                     status == EXIT_DONE ? "warning: " : "", kind, name,
+                     exit_status == EXIT_DONE ? "warning: " : "", kind, name,
                      environment ? environment : "default", kind,
                      environment ? " --environment " : "", environment ? environment : "");
 }
@@ -77,7 +77,7 @@ static bool has_flags(const struct options *o, const char *name)
     return has;
 }
 
-bool cli_warn_if_literal_wildcard(const char *name)
+bool cli_warn_if_name_contains_asterisk(const char *name)
 {
     const char *star = strchr(name, '*');
     if (star)

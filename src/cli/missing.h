@@ -13,13 +13,13 @@
 bool cli_key_has_no_history(const struct options *o, const char *environment, const char *name);
 bool cli_prefix_has_no_keys(const struct options *o, const char *environment, const char *prefix);
 /* Prints that the name has no history, as a warning if status is EXIT_DONE. Returns status. */
-int cli_report_no_history(const struct options *o, int status, const char *name);
+int cli_print_no_history_message(const struct options *o, int exit_status, const char *name);
 
 /* Prints a note and returns true if there is no such environment. */
 bool cli_warn_if_unknown_environment(const struct options *o, const char *name);
 
 /* Prints a note and returns true if a key or prefix contains "*", which is not a wildcard. */
-bool cli_warn_if_literal_wildcard(const char *name);
+bool cli_warn_if_name_contains_asterisk(const char *name);
 
 /* Prints the likely cause of a "not found" error and what to do about it. Returns false if no cause
  * was found. */

@@ -5,13 +5,13 @@
 #include "cli/message.h"
 #include "cli/refusal.h"
 
-int cli_print_http_error(const struct options *o, int http, const char *request_id,
+int cli_print_http_error(const struct options *o, int http_status, const char *request_id,
                          struct span *answer)
 {
     char why[JSONR_WHY_MAX];
     json_t *json = NULL;
     if (jsonr_read(*answer, &json, why) != ERR_OK)
-        return cli_error(EXIT_REFUSED, "the server answered HTTP %d: %.*s", http,
+        return cli_error(EXIT_REFUSED, "the server answered HTTP %d: %.*s", http_status,
                          SPAN_ARG(*answer));
     const json_t *errors = json_object_get(json, "errors");
     const char *detail = json_string_value(json_object_get(json, "detail"));
@@ -21,17 +21,17 @@ int cli_print_http_error(const struct options *o, int http, const char *request_
         detail = json_string_value(json_array_get(errors, 0));
     if (detail)
         status = cli_print_server_error(o, EXIT_REFUSED, code, detail);
-    else if (http == 404 && json_is_array(errors) && !json_array_size(errors))
+    else if (http_status == 404 && json_is_array(errors) && !json_array_size(errors))
         *answer = SPAN("{}");
     else
-        status =
-            cli_error(EXIT_REFUSED, "the server answered HTTP %d: %.*s", http, SPAN_ARG(*answer));
+        status = cli_error(EXIT_REFUSED, "the server answered HTTP %d: %.*s", http_status,
+                           SPAN_ARG(*answer));
     if (detail) {
         cli_print_error_list(errors, detail);
         cli_print_change_impact_if_nontrivial(stderr, json);
         cli_print_server_error_hint(o, code, detail);
     }
-    if (http >= 500 && request_id[0])
+    if (http_status >= 500 && request_id[0])
         cli_error(EXIT_DONE, "request ID: %s", request_id);
     json_decref(json);
     return status;

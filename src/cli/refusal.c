@@ -114,7 +114,7 @@ void cli_describe_failed_command(const struct options *o, struct buf *out)
     for (int i = 0; i < o->n_args; i++) {
         /* Show a list of regions in full, because a part of it would be a different command. */
         if (strcmp(word, "[REGION...]") != 0)
-            word = verb_get_usage_suffix(o->verb, i);
+            word = verb_get_usage_text_from_word(o->verb, i);
         if (is_identifier(word))
             buf_format(out, " %.*s%s", public_length(o, o->args[i]), o->args[i],
                        is_cut_name(o, o->args[i]) ? ":..." : "");

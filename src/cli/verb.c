@@ -43,7 +43,7 @@ int verb_name_length(const struct cli_verb *v)
     return (int)n;
 }
 
-const char *verb_get_usage_suffix(const struct cli_verb *v, int word_index)
+const char *verb_get_usage_text_from_word(const struct cli_verb *v, int word_index)
 {
     const char *word = v->usage;
     for (int i = 0; i < word_index; i++)

@@ -84,7 +84,7 @@ bool service_on_stream_message(struct confman *c, const struct told *t, struct a
     }
     if (t->kind != TOLD_SERVICES)
         return true;
-    if (!service_apply_message(s, t->root, arena))
+    if (!service_apply_instance_list_update(s, t->root, arena))
         return false;
     s->failures = 0;
     if (s->cache_file && !s->save_ms)
@@ -284,7 +284,7 @@ static void do_open(void *context)
 static void free_service(struct confman_service *s)
 {
     char *texts[] = { s->service, s->ns, s->tag, s->zone, s->cache_file };
-    service_remove_instances(s);
+    service_remove_all_instances(s);
     service_free_balancer(s);
     service_mesh_policy_free(s->policy);
     if (s->client)

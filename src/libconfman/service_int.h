@@ -127,9 +127,9 @@ struct confman_service {
 };
 
 /* Applies a server message to the instances. Returns false if the message is malformed. */
-bool service_apply_message(struct confman_service *s, const struct jdoc *message,
-                           struct arena *arena);
-void service_remove_instances(struct confman_service *s); /* removes all instances */
+bool service_apply_instance_list_update(struct confman_service *s, const struct jdoc *message,
+                                        struct arena *arena);
+void service_remove_all_instances(struct confman_service *s); /* removes all instances */
 /* Applies the finished lookups of host names, and starts those that are due. Returns max_wait_ms,
  * or the time until the next lookup if that is shorter. */
 int64_t service_resolve_hosts(struct confman_service *s, int64_t max_wait_ms);

@@ -140,7 +140,8 @@ void service_update_balancer(struct confman_service *s)
         return;
     struct balance_target **targets = mem_alloc(&s->alloc, size);
     size_t n = targets_of(s, 0, targets);
-    s->changed = balance_update_ejections(targets, n, &rules, now_ms, &s->look_ms) || s->changed;
+    s->changed =
+        balance_eject_and_restore_targets(targets, n, &rules, now_ms, &s->look_ms) || s->changed;
     if (forgets) {
         balance_decay_latencies(targets, n, now_ms);
         s->forget_ms = now_ms + BALANCE_DECAY_MS / 10;

@@ -224,7 +224,7 @@ static void update_instance(struct confman_service *s, const struct told_instanc
         set_target(s, seat, address);
 }
 
-void service_remove_instances(struct confman_service *s)
+void service_remove_all_instances(struct confman_service *s)
 {
     while (s->seats.n) {
         struct seat *seat = s->seats.items[--s->seats.n];
@@ -275,7 +275,8 @@ static void update_unavailable(struct confman_service *s, const struct jdoc *out
     s->home_out = (size_t)n;
 }
 
-bool service_apply_message(struct confman_service *s, const struct jdoc *told, struct arena *arena)
+bool service_apply_instance_list_update(struct confman_service *s, const struct jdoc *told,
+                                        struct arena *arena)
 {
     const struct jdoc *full = jdoc_member(told, SPAN("full"));
     const struct jdoc *down = jdoc_member(told, SPAN("down"));

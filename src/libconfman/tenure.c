@@ -346,11 +346,11 @@ static void do_close(void *context)
         free_tenure(t);
 }
 
-void lease_holder_close(struct lease_holder *t)
+void lease_holder_close(struct lease_holder *holder)
 {
     struct check_catch bug;
-    if (t && t->client->process == monitor_process() && !client_inside(t->client))
-        (void)check_caught(do_close, t, &bug);
+    if (holder && holder->client->process == monitor_process() && !client_inside(holder->client))
+        (void)check_caught(do_close, holder, &bug);
 }
 
 static bool is_acquired(const struct lease_holder *t)
@@ -358,26 +358,27 @@ static bool is_acquired(const struct lease_holder *t)
     return t->lease && (t->kind == TENURE_LEASE || t->held);
 }
 
-enum confman_code lease_holder_wait_acquired(struct lease_holder *t, int64_t timeout_ms,
+enum confman_code lease_holder_wait_acquired(struct lease_holder *holder, int64_t timeout_ms,
                                              struct confman_error *error)
 {
     struct confman_error own;
     struct confman_error *e = error ? error : &own;
-    if (!t)
+    if (!holder)
         return error_set(e, CONFMAN_MISUSE, "there is none");
-    struct confman *c = t->client;
+    struct confman *c = holder->client;
     int64_t until_us = loop_clock_us() + (timeout_ms > 0 ? timeout_ms : 0) * 1000;
     if (!client_enter(c, e))
         return e->code;
     bool in_time = true;
     monitor_enter(c->monitor);
-    while (!is_acquired(t) && !t->over && !c->broken && !error_refuses(t->error.code) && in_time)
+    while (!is_acquired(holder) && !holder->over && !c->broken &&
+           !error_refuses(holder->error.code) && in_time)
         in_time = client_wait(c, until_us);
-    if (!is_acquired(t)) {
-        *e = t->error;
-        if (t->over)
+    if (!is_acquired(holder)) {
+        *e = holder->error;
+        if (holder->over)
             error_set(e, CONFMAN_NOT_FOUND, "its lease has ended");
-        else if (e->code == CONFMAN_OK && t->lease)
+        else if (e->code == CONFMAN_OK && holder->lease)
             error_set(e, CONFMAN_BUSY, "others have it");
         else if (e->code == CONFMAN_OK)
             error_set(e, CONFMAN_UNAVAILABLE, "no server has answered in time");
@@ -386,12 +387,12 @@ enum confman_code lease_holder_wait_acquired(struct lease_holder *t, int64_t tim
     return e->code;
 }
 
-int64_t lease_holder_remaining_ms(struct lease_holder *t)
+int64_t lease_holder_remaining_ms(struct lease_holder *holder)
 {
-    if (!t)
+    if (!holder)
         return 0;
-    monitor_enter(t->client->monitor);
-    int64_t left_ms = is_acquired(t) ? t->until_ms - loop_lasting_ms() : 0;
-    monitor_leave(t->client->monitor);
+    monitor_enter(holder->client->monitor);
+    int64_t left_ms = is_acquired(holder) ? holder->until_ms - loop_lasting_ms() : 0;
+    monitor_leave(holder->client->monitor);
     return left_ms > 0 ? left_ms : 0;
 }

@@ -35,10 +35,10 @@ struct lease_holder {
 enum confman_code lease_holder_open(struct confman *c, enum lease_holder_kind kind,
                                     const char *name, const char *value, int64_t ttl_ms,
                                     struct lease_holder **out, struct confman_error *error);
-void lease_holder_close(struct lease_holder *t);
+void lease_holder_close(struct lease_holder *holder);
 /* Waits until the lease, lock or leadership is acquired. Fails with CONFMAN_BUSY,
  * CONFMAN_UNAVAILABLE, or the server's error. */
-enum confman_code lease_holder_wait_acquired(struct lease_holder *t, int64_t timeout_ms,
+enum confman_code lease_holder_wait_acquired(struct lease_holder *holder, int64_t timeout_ms,
                                              struct confman_error *error);
 /* Returns how long the lease, lock or leadership is certain to last; 0 if it is not held. */
-int64_t lease_holder_remaining_ms(struct lease_holder *t);
+int64_t lease_holder_remaining_ms(struct lease_holder *holder);

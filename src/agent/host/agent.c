@@ -307,7 +307,7 @@ static void on_stop_signal(void *context, int signal)
     a->stopping = true;
     process_notify("STOPPING=1");
     agent_close_all_clients(a);
-    agent_sync_wake(a);
+    agent_sync_schedule_send(a);
 }
 
 static void tick(void *context)

@@ -189,7 +189,7 @@ static void fail(struct dns_query *q)
     struct agent *a = q->agent;
     agent_conn_close(q->link);
     q->link = NULL;
-    agent_stop_preferring_server(&a->dns_servers, q->server);
+    agent_fail_over_from_server(&a->dns_servers, q->server);
     q->server = (q->server + 1) % a->dns_servers.n;
     if (++q->tried < a->dns_servers.n) {
         attempt(q);

@@ -26,10 +26,10 @@ struct member_connection {
     struct loop_timer idle;
 };
 
-void agent_stop_preferring_server(struct agent_servers *s, size_t server)
+void agent_fail_over_from_server(struct agent_servers *s, size_t server_index)
 {
-    if (s->current == server)
-        s->current = (server + 1) % s->n;
+    if (s->current == server_index)
+        s->current = (server_index + 1) % s->n;
 }
 
 static void close_connection(void *context)
@@ -52,15 +52,15 @@ void agent_upstream_close_all(struct agent *a)
         close_connection(a->connections);
 }
 
-void agent_upstream_cancel_request(struct upstream_request *x)
+void agent_upstream_cancel_request(struct upstream_request *request)
 {
-    if (!x->agent)
+    if (!request->agent)
         return;
-    if (x->connection)
-        close_connection(x->connection);
-    loop_timer_clear(x->agent->loop, &x->timer);
-    buf_close(&x->request);
-    x->agent = NULL;
+    if (request->connection)
+        close_connection(request->connection);
+    loop_timer_clear(request->agent->loop, &request->timer);
+    buf_close(&request->request);
+    request->agent = NULL;
 }
 
 static void format_server(const struct agent_server *s, char out[TCP_ADDRESS_MAX])
@@ -79,7 +79,7 @@ static void on_timeout(void *context);
  * query would not notice the failure, because it expects a long silence. */
 static void abandon_server(struct agent *a, size_t server, bool by_heartbeat)
 {
-    agent_stop_preferring_server(&a->servers, server);
+    agent_fail_over_from_server(&a->servers, server);
     for (struct member_connection *c = a->connections, *next; c; c = next) {
         next = c->next;
         if (c->server == server && !c->exchange)
@@ -101,7 +101,7 @@ static void fail(struct upstream_request *x, const char *why, bool stale)
     /* Close with a TCP reset, which discards unsent data. Otherwise the kernel could deliver this
      * write when a partition heals, after the agent's later writes. */
     if (x == &a->sync.exchange)
-        agent_conn_reset_on_close(x->connection->link);
+        agent_conn_send_tcp_rst_on_close(x->connection->link);
     close_connection(x->connection);
     if (!stale) {
         x->abandoned = x->sent;
@@ -343,18 +343,20 @@ static void attempt(struct upstream_request *x)
     }
 }
 
-void agent_upstream_send_request(struct agent *a, struct upstream_request *x, struct span method,
-                                 struct span target, struct span headers, struct span body)
+void agent_upstream_send_request(struct agent *a, struct upstream_request *request,
+                                 struct span method, struct span target, struct span headers,
+                                 struct span body)
 {
-    x->agent = a;
-    x->server = x == &a->sync.heartbeat && a->no_quorum ? a->sync.next_to_ask : a->servers.current;
-    x->tried = 0;
-    x->sent = x->abandoned = x->was_rate_limited = false;
-    buf_open(&x->request, &cli_heap);
-    buf_format(&x->request, "%.*s %.*s HTTP/1.1\r\n%.*scontent-length: %zu\r\n\r\n",
+    request->agent = a;
+    request->server =
+        request == &a->sync.heartbeat && a->no_quorum ? a->sync.next_to_ask : a->servers.current;
+    request->tried = 0;
+    request->sent = request->abandoned = request->was_rate_limited = false;
+    buf_open(&request->request, &cli_heap);
+    buf_format(&request->request, "%.*s %.*s HTTP/1.1\r\n%.*scontent-length: %zu\r\n\r\n",
                SPAN_ARG(method), SPAN_ARG(target), SPAN_ARG(headers), body.len);
-    buf_span(&x->request, body);
-    attempt(x);
+    buf_span(&request->request, body);
+    attempt(request);
 }
 
 struct span agent_build_node_name_and_token_headers(const struct agent *a, struct span token,

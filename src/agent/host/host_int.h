@@ -49,9 +49,9 @@ struct agent_conn_options {
  * connection events that io/dial defines. */
 struct agent_conn *agent_conn_open(struct agent *a, const struct agent_conn_options *o,
                                    dial_callback *callback, void *context);
-void agent_conn_send(struct agent_conn *l, struct span bytes);
-void agent_conn_reset_on_close(struct agent_conn *l);
-void agent_conn_close(struct agent_conn *l);
+void agent_conn_send(struct agent_conn *conn, struct span bytes);
+void agent_conn_send_tcp_rst_on_close(struct agent_conn *conn);
+void agent_conn_close(struct agent_conn *conn);
 
 /* ---- exchange.c: an HTTP request to any member ---- */
 
@@ -63,8 +63,9 @@ struct agent_servers {
     struct agent_server items[AGENT_SERVERS_MAX];
     size_t n, current;
 };
-/* If `server` is the preferred member, makes the next member in the list the preferred one. */
-void agent_stop_preferring_server(struct agent_servers *s, size_t server);
+/* If `server_index` is the preferred member, makes the next member in the list the preferred
+ * one. */
+void agent_fail_over_from_server(struct agent_servers *s, size_t server_index);
 
 /* One HTTP request to the cluster, which is tried at one member after another. The caller zeroes
  * the struct and sets the first five fields. */
@@ -95,12 +96,13 @@ struct upstream_request {
     struct loop_timer timer;
 };
 
-/* Sends an HTTP request to the cluster; x->done receives the result. `headers` holds complete
+/* Sends an HTTP request to the cluster; request->done receives the result. `headers` holds complete
  * header lines, including their line endings. */
-void agent_upstream_send_request(struct agent *a, struct upstream_request *x, struct span method,
-                                 struct span target, struct span headers, struct span body);
-/* Cancels the request `x`. Does nothing if it is not in progress. */
-void agent_upstream_cancel_request(struct upstream_request *x);
+void agent_upstream_send_request(struct agent *a, struct upstream_request *request,
+                                 struct span method, struct span target, struct span headers,
+                                 struct span body);
+/* Cancels the request `request`. Does nothing if it is not in progress. */
+void agent_upstream_cancel_request(struct upstream_request *request);
 void agent_upstream_close_all(struct agent *a);
 /* Call one of these when a member's response to a heartbeat shows whether it has a quorum. If it
  * has, the clients' reads that wait at other members are moved to it. */
@@ -157,7 +159,7 @@ bool agent_http_handle_next_request(struct agent_client *c);
 bool agent_dns_handle_next_query(struct agent_client *c);
 void agent_respond_text(struct agent_client *c, int status, struct span text);
 void agent_relay_response(struct agent_client *c, const struct http1_response *r);
-void agent_respond_unreachable(struct agent_client *c, const struct upstream_request *x);
+void agent_respond_unreachable(struct agent_client *c, const struct upstream_request *request);
 /* If `r` is the error "ACL not found", drops all responses that were cached for `credential`. */
 void agent_evict_cache_if_token_invalid(struct agent *a, struct span credential,
                                         const struct http1_response *r);
@@ -175,14 +177,16 @@ void agent_dns_close(struct agent *a);
  * CONSUL_READABLE_HEADER; together they show what the caller may read. The response may be empty if
  * everything was registered with the caller's `token`.
  *
- * If `current` is set, the maintenance state is taken from the member's response instead of from
- * the agent's copy. */
+ * If `use_server_maintenance` is set, the maintenance state is taken from the member's response
+ * instead of from the agent's copy. */
 void agent_respond_from_local_state(struct agent *a, const struct consul_call *c, struct span token,
                                     struct span server_response, struct span readable_header,
-                                    bool current, struct arena *arena, struct http_answer *out);
+                                    bool use_server_maintenance, struct arena *arena,
+                                    struct http_answer *out);
 /* Returns the header line that asks a member which entries the token may read. */
-struct span agent_build_acl_query_header(const struct agent *a, const struct consul_call *c,
-                                         struct span token, struct arena *arena);
+struct span agent_build_readable_entries_query_header(const struct agent *a,
+                                                      const struct consul_call *c,
+                                                      struct span token, struct arena *arena);
 bool agent_token_owns_all_registrations(const struct agent *a, struct span token);
 
 /* ---- entry.c: the node's services, checks and maintenance marks ---- */
@@ -276,12 +280,13 @@ struct agent_registration *maintenance_mode_find_entry(const struct agent *a,
  * maintenance. */
 bool maintenance_mode_is_set_in_catalog(const struct agent *a);
 /* Compares the agent's maintenance entries with a response to health/node. Call
- * maintenance_mode_reconcile_local_entries afterwards. */
-void maintenance_mode_reconcile_node(struct agent *a, const struct http1_response *r,
-                                     const struct jdoc *checks);
+ * maintenance_mode_end_or_resend_missing afterwards. */
+void maintenance_mode_sync_from_node_health(struct agent *a, const struct http1_response *response,
+                                            const struct jdoc *checks);
 /* True if the response shows that the cluster was restored from a backup since the agent last
  * compared its entries with the catalog. */
-bool maintenance_mode_detect_backup_restore(const struct agent *a, const struct http1_response *r);
+bool maintenance_mode_was_cluster_restored(const struct agent *a,
+                                           const struct http1_response *response);
 /* Handles the services that are in maintenance at the agent but not in the cluster. If the cluster
  * still has the service, its maintenance has ended. If the cluster has lost the service, the agent
  * sends the maintenance again.
@@ -289,7 +294,7 @@ bool maintenance_mode_detect_backup_restore(const struct agent *a, const struct 
  * `catalog_services` is the cluster's list of this node's services; pass NULL if none is missing. A
  * service is skipped if the agent has yet to read it from the cluster with the service's own ACL
  * token. */
-void maintenance_mode_reconcile_local_entries(struct agent *a, const struct jdoc *catalog_services);
+void maintenance_mode_end_or_resend_missing(struct agent *a, const struct jdoc *catalog_services);
 /* Compares a service's maintenance with a response to agent/checks that was requested with the
  * service's own token. */
 void maintenance_mode_reconcile_service(struct agent *a, struct span service_id,
@@ -297,8 +302,8 @@ void maintenance_mode_reconcile_service(struct agent *a, struct span service_id,
 /* Records the outcome of a client's request to turn the maintenance `d` on or off. `accepted` means
  * that a member accepted the request. `outcome_unknown` means that a member did not answer, and may
  * still apply it. Both are true if one member timed out and the next accepted the retry. */
-void maintenance_mode_record_client_write(struct agent *a, const struct consul_definition *d,
-                                          bool enable, bool accepted, bool outcome_unknown);
+void maintenance_mode_record_request_outcome(struct agent *a, const struct consul_definition *d,
+                                             bool enable, bool accepted, bool outcome_unknown);
 /* Records that the service's maintenance, if any, was turned off by a provisional write (one
  * accepted without a quorum). */
 void maintenance_mode_on_disabled_without_quorum(struct agent *a, struct span service_id);
@@ -438,13 +443,13 @@ struct agent_sync {
 
 void agent_sync_start(struct agent *a);
 void agent_sync_close(struct agent *a);
-void agent_sync_wake(struct agent *a); /* Call when there may be something to send. */
+void agent_sync_schedule_send(struct agent *a); /* Call when there may be something to send. */
 /* Sends the pending change of an entry. No other request may be in progress. */
 void agent_sync_send_registration(struct agent_registration *e);
 void agent_schedule_anti_entropy(struct agent *a, int64_t ms);
 /* Starts comparing the agent's entries with the catalog. Clients' writes wait until the differences
  * are repaired. No request may be in flight. */
-void agent_pause_writes_and_resync(struct agent *a);
+void agent_pause_writes_and_resync_catalog(struct agent *a);
 /* Sends a request to a member on behalf of this node. `path` is relative to /v1/. The arguments may
  * point into a->sync.arena. */
 void agent_sync_send_request(struct agent *a, const char *method, struct span path,
@@ -453,8 +458,8 @@ void agent_sync_send_request(struct agent *a, const char *method, struct span pa
                                           const struct http1_response *r));
 /* Returns `prefix` followed by the escaped ID. */
 struct span agent_sync_build_url_path(struct agent *a, const char *prefix, struct span id);
-struct span agent_sync_build_maintenance_url_path(struct agent *a, struct span service_id, bool on,
-                                                  struct span reason);
+struct span agent_sync_build_maintenance_url_path(struct agent *a, struct span service_id,
+                                                  bool enable, struct span reason);
 struct span agent_encode_check_update(struct agent *a, enum catalog_status status,
                                       struct span output);
 

@@ -58,15 +58,15 @@ void agent_relay_response(struct agent_client *c, const struct http1_response *r
 }
 
 /* The error includes Consul's text "No known Consul servers", because clients look for it. */
-void agent_respond_unreachable(struct agent_client *c, const struct upstream_request *x)
+void agent_respond_unreachable(struct agent_client *c, const struct upstream_request *request)
 {
     struct buf b;
     buf_open(&b, &cli_heap);
     buf_format(&b,
-               x->sent && !x->repeatable
+               request->sent && !request->repeatable
                    ? "The member did not answer, and the write may have been applied: %s"
                    : "No known Consul servers: no member can be reached (%s)",
-               x->why);
+               request->why);
     agent_respond_text(c, 500, buf_all(&b));
     buf_close(&b);
 }
@@ -317,9 +317,9 @@ static void on_response(struct upstream_request *x, const struct http1_response 
 static void send_to_member(struct api_request *q)
 {
     const struct http_request *http = &q->http;
-    struct span readable =
-        q->local ? agent_build_acl_query_header(q->client->agent, &q->call, q->token, &q->arena)
-                 : SPAN_NONE;
+    struct span readable = q->local ? agent_build_readable_entries_query_header(
+                                          q->client->agent, &q->call, q->token, &q->arena)
+                                    : SPAN_NONE;
     agent_upstream_send_request(
         q->client->agent, &q->exchange, http->method,
         ARENA_JOIN(&q->arena, http->path, http->query.len ? SPAN("?") : SPAN_NONE, http->query),

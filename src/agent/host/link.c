@@ -107,25 +107,25 @@ struct agent_conn *agent_conn_open(struct agent *a, const struct agent_conn_opti
     return l;
 }
 
-void agent_conn_send(struct agent_conn *l, struct span bytes)
+void agent_conn_send(struct agent_conn *conn, struct span bytes)
 {
-    dial_send(l->dial, bytes);
+    dial_send(conn->dial, bytes);
 }
 
-void agent_conn_reset_on_close(struct agent_conn *l)
+void agent_conn_send_tcp_rst_on_close(struct agent_conn *conn)
 {
-    if (l->dial)
-        dial_enable_tcp_reset_on_close(l->dial);
+    if (conn->dial)
+        dial_enable_tcp_reset_on_close(conn->dial);
 }
 
-void agent_conn_close(struct agent_conn *l)
+void agent_conn_close(struct agent_conn *conn)
 {
-    loop_timer_clear(l->agent->loop, &l->start);
-    if (l->dial)
-        dial_close(l->dial);
-    if (l->looking)
-        l->lookup->link = NULL;
+    loop_timer_clear(conn->agent->loop, &conn->start);
+    if (conn->dial)
+        dial_close(conn->dial);
+    if (conn->looking)
+        conn->lookup->link = NULL;
     else
-        mem_free(&cli_heap, l->lookup, sizeof(*l->lookup));
-    mem_free(&cli_heap, l, sizeof(*l));
+        mem_free(&cli_heap, conn->lookup, sizeof(*conn->lookup));
+    mem_free(&cli_heap, conn, sizeof(*conn));
 }

@@ -58,8 +58,9 @@ static int rank_of(const struct agent_registration *e, const struct consul_call 
     return e->unsent || e->complained ? 1 : e->seen ? 3 : 2;
 }
 
-struct span agent_build_acl_query_header(const struct agent *a, const struct consul_call *c,
-                                         struct span token, struct arena *arena)
+struct span agent_build_readable_entries_query_header(const struct agent *a,
+                                                      const struct consul_call *c,
+                                                      struct span token, struct arena *arena)
 {
     struct buf b;
     buf_open(&b, &cli_heap);
@@ -205,9 +206,10 @@ static void reveal_checks(struct local_read *l)
 
 void agent_respond_from_local_state(struct agent *a, const struct consul_call *c, struct span token,
                                     struct span server_response, struct span readable_header,
-                                    bool current, struct arena *arena, struct http_answer *out)
+                                    bool use_server_maintenance, struct arena *arena,
+                                    struct http_answer *out)
 {
-    struct local_read l = { .agent = a, .arena = arena, .current = current };
+    struct local_read l = { .agent = a, .arena = arena, .current = use_server_maintenance };
     struct buf body, pretty;
     add_entries(&l, token, readable_header);
     take_answer(&l, c->op, server_response);

@@ -62,8 +62,8 @@ static struct late_write *add_late_write(struct agent *a, const struct consul_de
     return oldest;
 }
 
-void maintenance_mode_record_client_write(struct agent *a, const struct consul_definition *d,
-                                          bool enable, bool accepted, bool outcome_unknown)
+void maintenance_mode_record_request_outcome(struct agent *a, const struct consul_definition *d,
+                                             bool enable, bool accepted, bool outcome_unknown)
 {
     struct late_write *all = a->sync.late_writes;
     uint64_t service_hash = hash_bytes(d->service_id, 0);
@@ -231,10 +231,12 @@ static struct agent_history parse_history(struct span text)
     return h;
 }
 
-bool maintenance_mode_detect_backup_restore(const struct agent *a, const struct http1_response *r)
+bool maintenance_mode_was_cluster_restored(const struct agent *a,
+                                           const struct http1_response *response)
 {
     struct agent_history was = a->sync.history;
-    struct agent_history now = parse_history(http1_response_header(r, CONSUL_HISTORY_HEADER));
+    struct agent_history now =
+        parse_history(http1_response_header(response, CONSUL_HISTORY_HEADER));
     return was.cluster_id && now.cluster_id &&
            (now.cluster_id != was.cluster_id || (now.revision && now.revision < was.revision));
 }
@@ -266,7 +268,7 @@ static bool advance_history(struct agent *a, const struct http1_response *r)
     struct agent_history now = parse_history(http1_response_header(r, CONSUL_HISTORY_HEADER));
     if (!a->sync.history.cluster_id)
         load_history(a);
-    bool restored = maintenance_mode_detect_backup_restore(a, r);
+    bool restored = maintenance_mode_was_cluster_restored(a, r);
     if (restored || now.revision || !a->sync.history.cluster_id)
         a->sync.history = now;
     return restored;
@@ -315,10 +317,10 @@ static void free_ended_marks(struct agent *a)
     }
 }
 
-void maintenance_mode_reconcile_node(struct agent *a, const struct http1_response *r,
-                                     const struct jdoc *checks)
+void maintenance_mode_sync_from_node_health(struct agent *a, const struct http1_response *response,
+                                            const struct jdoc *checks)
 {
-    bool known = false, restored = advance_history(a, r);
+    bool known = false, restored = advance_history(a, response);
     a->sync.restored = restored || (a->sync.restored && (a->sync.paused || has_pending_marks(a)));
     a->sync.marks_version++;
     for (uint32_t i = 0; i < checks->n; i++)
@@ -337,7 +339,7 @@ void maintenance_mode_reconcile_node(struct agent *a, const struct http1_respons
     save_history(a);
 }
 
-void maintenance_mode_reconcile_local_entries(struct agent *a, const struct jdoc *catalog_services)
+void maintenance_mode_end_or_resend_missing(struct agent *a, const struct jdoc *catalog_services)
 {
     for (size_t i = a->entries.n; i-- > 0;) {
         struct agent_registration *e = a->entries.items[i];

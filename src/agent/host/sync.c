@@ -41,7 +41,7 @@ enum {
 static void proceed(void *context);
 static void beat(void *context);
 
-void agent_sync_wake(struct agent *a)
+void agent_sync_schedule_send(struct agent *a)
 {
     agent_set_timer(a, &a->sync.wake, 0, proceed, a);
 }
@@ -83,15 +83,15 @@ struct span agent_sync_build_url_path(struct agent *a, const char *prefix, struc
     return arena_take(&a->sync.arena, &b);
 }
 
-struct span agent_sync_build_maintenance_url_path(struct agent *a, struct span service_id, bool on,
-                                                  struct span reason)
+struct span agent_sync_build_maintenance_url_path(struct agent *a, struct span service_id,
+                                                  bool enable, struct span reason)
 {
     return ARENA_JOIN(
         &a->sync.arena,
         agent_sync_build_url_path(
             a, service_id.len ? "agent/service/maintenance/" : "agent/maintenance", service_id),
-        agent_sync_build_url_path(a,
-                                  on ? "?enable=true&reason=" : "?enable=false&reason=", reason));
+        agent_sync_build_url_path(
+            a, enable ? "?enable=true&reason=" : "?enable=false&reason=", reason));
 }
 
 static struct jsonw *begin_body(struct agent *a)
@@ -188,10 +188,10 @@ static void on_heartbeat(struct upstream_request *x, const struct http1_response
             agent_set_timer(a, &a->sync.after_merge, AFTER_MERGE_MS, compare_after_merge, a);
         agent_on_server_has_quorum(a, x->server);
     } else if (!follows) {
-        agent_stop_preferring_server(&a->servers, x->server);
+        agent_fail_over_from_server(&a->servers, x->server);
     }
     a->sync.node_unsent = a->sync.node_unsent || agent_is_not_found_response(r);
-    if (r->status != 200 || maintenance_mode_detect_backup_restore(a, r))
+    if (r->status != 200 || maintenance_mode_was_cluster_restored(a, r))
         agent_schedule_anti_entropy(a, 0);
 }
 
@@ -225,7 +225,7 @@ static void begin_comparison(void *context)
     }
     a->sync.renamed = false;
     a->sync.step = a->address[0] ? STEP_SELF : STEP_ADDRESS;
-    agent_sync_wake(a);
+    agent_sync_schedule_send(a);
 }
 
 void agent_schedule_anti_entropy(struct agent *a, int64_t ms)
@@ -235,7 +235,7 @@ void agent_schedule_anti_entropy(struct agent *a, int64_t ms)
         agent_set_timer(a, t, ms, begin_comparison, a);
 }
 
-void agent_pause_writes_and_resync(struct agent *a)
+void agent_pause_writes_and_resync_catalog(struct agent *a)
 {
     a->sync.holds_writes = true;
     a->sync.step = STEP_NONE;
@@ -389,7 +389,7 @@ static void compare_list(struct agent *a, const struct jdoc *list, bool services
         else
             remove_foreign_check(a, &list->items[i]);
     if (services)
-        maintenance_mode_reconcile_local_entries(a, list);
+        maintenance_mode_end_or_resend_missing(a, list);
 }
 
 /* Returns the body of a successful response if it is JSON of this type, or else NULL. */
@@ -435,7 +435,7 @@ static const char *take_step_response(struct agent *a, const struct http1_respon
     if (s->step <= STEP_SELF)
         return s->step == STEP_SELF ? read_self(a, doc) : read_address(a, doc);
     if (s->step == STEP_MAINTENANCE)
-        maintenance_mode_reconcile_node(a, r, doc);
+        maintenance_mode_sync_from_node_health(a, r, doc);
     else
         compare_list(a, doc, s->step == STEP_SERVICES);
     return NULL;
@@ -462,7 +462,7 @@ static void on_step(struct upstream_request *x, const struct http1_response *r)
     if (why && r && strncmp(why, s->why, sizeof(s->why) - 1) != 0)
         AGENT_LOG("cannot register node \"%.*s\": %s", SPAN_ARG(a->node), why);
     if (why && r)
-        agent_stop_preferring_server(&a->servers, x->server);
+        agent_fail_over_from_server(&a->servers, x->server);
     s->step = why ? STEP_NONE : next;
     s->node_refused = why && r && r->status < 429;
     if (s->step == STEP_NONE) {
@@ -472,7 +472,7 @@ static void on_step(struct upstream_request *x, const struct http1_response *r)
                                            : a->compare_ms + (int64_t)(loop_random() % 256) *
                                                                  a->compare_ms / 1024);
     }
-    agent_sync_wake(a);
+    agent_sync_schedule_send(a);
 }
 
 static void send_step(struct agent *a)
@@ -543,7 +543,7 @@ static void on_entry_sent(struct upstream_request *x, const struct http1_respons
     struct agent_registration *e =
         agent_registration_get_even_if_removed(a, a->sync.kind, a->sync.id);
     bool done = r && (r->status == 200 || (r->status == 404 && a->sync.removes));
-    agent_sync_wake(a);
+    agent_sync_schedule_send(a);
     if (postpones_removal(e, r) || retries_removal(e, r))
         return;
     if (!done) {
@@ -572,7 +572,7 @@ static void on_service_listed(struct upstream_request *x, const struct http1_res
     struct agent *a = x->context;
     struct agent_registration *e = agent_registration_get(a, CONSUL_IS_SERVICE, a->sync.id);
     const struct jdoc *listed = read_body(a, r, false);
-    agent_sync_wake(a);
+    agent_sync_schedule_send(a);
     if (!e)
         return;
     if (listed) {
@@ -606,7 +606,7 @@ static void on_checks_listed(struct upstream_request *x, const struct http1_resp
     struct agent *a = x->context;
     struct agent_registration *e = agent_registration_get(a, CONSUL_IS_SERVICE, a->sync.id);
     const struct jdoc *list = read_body(a, r, false);
-    agent_sync_wake(a);
+    agent_sync_schedule_send(a);
     if (!e || !list)
         return; /* The checks are read again at the next comparison with the catalog. */
     maintenance_mode_reconcile_service(a, e->is.id, list);
@@ -774,7 +774,7 @@ static void on_node_removed(struct upstream_request *x, const struct http1_respo
     }
     a->sync.keeps_node = true;
     a->sync.left = false;
-    agent_sync_wake(a);
+    agent_sync_schedule_send(a);
 }
 
 static void on_last_checks(struct upstream_request *x, const struct http1_response *r)
@@ -791,9 +791,9 @@ static void on_last_checks(struct upstream_request *x, const struct http1_respon
         bool hidden = e->is.kind == CONSUL_IS_SERVICE && !e->seen && e->is.token.len;
         e->list_due = hidden ? LIST_CHECKS : LIST_NOTHING;
     }
-    maintenance_mode_reconcile_node(a, r, checks);
-    maintenance_mode_reconcile_local_entries(a, NULL);
-    agent_sync_wake(a);
+    maintenance_mode_sync_from_node_health(a, r, checks);
+    maintenance_mode_end_or_resend_missing(a, NULL);
+    agent_sync_schedule_send(a);
 }
 
 /* Returns the next service for which the agent must send a request during shutdown, or NULL.

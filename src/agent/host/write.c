@@ -50,7 +50,7 @@ static void drop_first(struct agent *a)
     a->writes = w->next;
     a->n_writes--;
     free_write(w);
-    agent_sync_wake(a);
+    agent_sync_schedule_send(a);
 }
 
 void agent_free_pending_writes(struct agent *a)
@@ -202,8 +202,8 @@ static void note_maintenance(struct client_write *w, const struct upstream_reque
         return;
     consul_build_maintenance_definition(replaces ? w->defined.items[0].id : c->name, c->reason,
                                         w->token, &w->arena, &d);
-    maintenance_mode_record_client_write(w->agent, &d, !replaces && c->enable,
-                                         r && r->status == 200, x->abandoned);
+    maintenance_mode_record_request_outcome(w->agent, &d, !replaces && c->enable,
+                                            r && r->status == 200, x->abandoned);
 }
 
 static void on_response(struct upstream_request *x, const struct http1_response *r)
@@ -225,7 +225,7 @@ static void on_response(struct upstream_request *x, const struct http1_response 
      * error remains, the permission is the cause. */
     if (r && agent_is_not_found_response(r) && is_by_owner(w) && !w->retried) {
         w->retried = true;
-        agent_pause_writes_and_resync(a);
+        agent_pause_writes_and_resync_catalog(a);
         return;
     }
     if (accepted || (!r && is_by_owner(w)))
@@ -426,5 +426,5 @@ void agent_submit_write(struct agent_client *c, const struct http_request *http,
     a->n_writes++;
     c->pending = w;
     c->cancel = forget_client;
-    agent_sync_wake(a);
+    agent_sync_schedule_send(a);
 }

@@ -138,7 +138,8 @@ static bool decode(struct span plain, struct rendered_output *r)
     return true;
 }
 
-bool last_good_cache_decrypt(const struct last_good_cache *cache, struct rendered_output *r)
+bool last_good_cache_load_encrypted(const struct last_good_cache *cache,
+                                    struct rendered_output *out)
 {
     struct arena arena;
     struct buf plain;
@@ -149,7 +150,7 @@ bool last_good_cache_decrypt(const struct last_good_cache *cache, struct rendere
     const char *path = encrypted_path(cache->o, &arena);
     bool good = cipher_open(cache->key, associated_data(cache->o, &arena),
                             read_encrypted(path, &arena), &plain) &&
-                decode(buf_all(&plain), r);
+                decode(buf_all(&plain), out);
     if (!good && access(path, F_OK) == 0)
         cli_error(EXIT_DONE,
                   "run: %s is not used: it is damaged, or was written with another key or "

@@ -728,7 +728,7 @@ static bool no_more(void *context)
 static bool load_encrypted_cache(struct running *r)
 {
     struct confman_list *list = NULL;
-    if (!last_good_cache_decrypt(&r->cache, &r->now))
+    if (!last_good_cache_load_encrypted(&r->cache, &r->now))
         return false;
     if (confman_copy_list(r->copy, NULL, &list) == CONFMAN_OK)
         for (size_t i = 0; i < list->count; i++)

@@ -76,7 +76,8 @@ void last_good_cache_close(struct last_good_cache *cache);
 void last_good_cache_save(const struct last_good_cache *cache, const struct rendered_output *r);
 /* Fills r, which must be empty, from the encrypted cache file that includes secrets. Returns false
  * if there are no such saved values. */
-bool last_good_cache_decrypt(const struct last_good_cache *cache, struct rendered_output *r);
+bool last_good_cache_load_encrypted(const struct last_good_cache *cache,
+                                    struct rendered_output *out);
 
 /* Validates the options for registering the program as a service (service.c). Prints an error and
  * returns EXIT_USAGE if they are invalid. */

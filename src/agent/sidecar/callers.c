@@ -68,7 +68,7 @@ void xds_relay_read_access_log(void *relay, int fd, int events)
     buf_consume(&r->log, r->log.len - rest.len);
 }
 
-struct span xds_relay_encode_request_count_report(struct relay *r)
+struct span xds_relay_encode_caller_stats(struct relay *r)
 {
     struct xds_request report = { .type = XDS_CALLERS };
     r->report_ms = 0;

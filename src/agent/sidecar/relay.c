@@ -190,8 +190,8 @@ static struct span secrets_response(struct relay *r, const struct xds_request *q
     for (size_t i = 0; i < q->names.n && c->chain.len; i++)
         xds_list_append(&r->turn, &response.resources,
                         span_is(q->names.items[i], "identity")
-                            ? xds_build_identity_secret(c->chain, c->key, &r->turn)
-                            : xds_build_root_ca_secret(c->roots, c->crl, &r->turn));
+                            ? xds_encode_sds_identity_cert(c->chain, c->key, &r->turn)
+                            : xds_encode_sds_root_ca(c->roots, c->crl, &r->turn));
     return response.resources.n ? xds_encode_response(&response, &r->turn) : SPAN_NONE;
 }
 
@@ -521,7 +521,7 @@ static void tick(void *context)
     if (r->save_ms && now >= r->save_ms)
         xds_relay_save_cache(r);
     if (r->report_ms && now >= r->report_ms && r->links && r->links->live)
-        send_message(&r->links->member, xds_relay_encode_request_count_report(r));
+        send_message(&r->links->member, xds_relay_encode_caller_stats(r));
     loop_timer_set(r->loop, &r->tick, now + TICK_MS);
 }
 

@@ -184,5 +184,5 @@ void xds_relay_merge_into_cache(struct relay *r, const struct xds_response *resp
                                 const struct xds_list *names);
 struct span xds_relay_get_cached_response(struct relay *r, const struct xds_request *request);
 void xds_relay_read_access_log(void *relay, int fd, int events);
-struct span xds_relay_encode_request_count_report(struct relay *r);
+struct span xds_relay_encode_caller_stats(struct relay *r);
 void xds_relay_accept_status_conn(void *relay, int fd, int events);

@@ -171,7 +171,7 @@ static bool list_kafka(struct target *t)
     memcpy(expected, t->position, POSITION_MAX);
     if (!t->read_only && !read_position(t))
         return false;
-    return (strcmp(expected, t->position) == 0 || sink_report_position_mismatch(t)) &&
+    return (strcmp(expected, t->position) == 0 || sink_set_feed_position_mismatch_error(t)) &&
            kafka_read_topic(t->connection, KAFKA_DATA, 0, on_data_record, t);
 }
 

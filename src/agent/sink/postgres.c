@@ -174,7 +174,7 @@ static bool write_postgres(struct target *t)
                                 .parameters = move,
                                 .n = 3 };
     return begin_txn(t) && postgres_run_query(t->connection, &q) &&
-           (q.rows == 1 || sink_report_position_mismatch(t)) &&
+           (q.rows == 1 || sink_set_feed_position_mismatch_error(t)) &&
            apply(t, t->batch.changes, t->batch.n) && run_sql(t, "COMMIT");
 }
 
@@ -196,7 +196,7 @@ static void on_content_row(void *context, const struct span *columns, size_t n)
      * has changed them. Use the impossible version -1, so that the entry is treated as wrong. */
     if (repeated && sink_entries_find(context, &c)->version != c.version)
         c.version = -1;
-    sink_entries_put_change(context, &c)->digest =
+    sink_entries_upsert_from_change(context, &c)->digest =
         sink_postgres_row_digest(columns + LISTED_VALUE, n - LISTED_VALUE);
 }
 
@@ -230,7 +230,7 @@ static bool list_postgres(struct target *t)
 
 static uint64_t digest_postgres(struct target *t, const struct feed_change *c)
 {
-    return sink_postgres_change_digest(c, t->verbatim, &t->scratch);
+    return sink_postgres_expected_row_digest(c, t->verbatim, &t->scratch);
 }
 
 /* Checks that the stored feed position is unchanged. The regclass casts make the query fail if a
@@ -242,7 +242,8 @@ static bool check_postgres(struct target *t)
                          "SELECT position, 'configurations'::regclass, 'feature_flags'::regclass "
                          "FROM confman_sink WHERE name = $1::text",
                          now) &&
-           (strcmp(now, t->position) == 0 || sink_report_position_mismatch(t)) && inspect_tables(t);
+           (strcmp(now, t->position) == 0 || sink_set_feed_position_mismatch_error(t)) &&
+           inspect_tables(t);
 }
 
 static bool close_postgres(struct target *t)

@@ -30,7 +30,8 @@ static bool watch_position(struct target *t, char position[POSITION_MAX])
     struct resp_item item;
     RESP_COMMAND(out, SPAN("WATCH"), position_key(t));
     RESP_COMMAND(out, SPAN("GET"), position_key(t));
-    if (!redis_skip_items(t->connection, 1) || !redis_read_item(t->connection, &item))
+    if (!redis_discard_reply_items(t->connection, 1) ||
+        !redis_read_reply_item(t->connection, &item))
         return false;
     sink_set_feed_position(position, item.text);
     return true;
@@ -40,7 +41,7 @@ static bool expect_position(struct target *t)
 {
     char now[POSITION_MAX];
     return watch_position(t, now) &&
-           (strcmp(now, t->position) == 0 || sink_report_position_mismatch(t));
+           (strcmp(now, t->position) == 0 || sink_set_feed_position_mismatch_error(t));
 }
 
 static bool open_redis(struct target *t)
@@ -87,9 +88,10 @@ static bool transact(struct target *t, bool news)
     if (news)
         RESP_COMMAND(out, SPAN("SET"), position_key(t), span_text(t->batch.position));
     RESP_COMMAND(out, SPAN("EXEC"));
-    return redis_skip_items(t->connection, 1 + n) && redis_read_item(t->connection, &results) &&
-           (results.type == RESP_ARRAY || sink_report_position_mismatch(t)) &&
-           redis_skip_items(t->connection, n);
+    return redis_discard_reply_items(t->connection, 1 + n) &&
+           redis_read_reply_item(t->connection, &results) &&
+           (results.type == RESP_ARRAY || sink_set_feed_position_mismatch_error(t)) &&
+           redis_discard_reply_items(t->connection, n);
 }
 
 static bool write_redis(struct target *t)
@@ -118,7 +120,7 @@ static void add_version_key(struct listing *l, struct span key, struct span valu
     if (span_starts(rest, infix) &&
         sink_redis_parse_key(ARENA_JOIN(arena, kind, span_from(rest, infix.len)), arena, &c) &&
         number_read(value, &c.version))
-        (void)sink_entries_put_change(&l->versions, &c);
+        (void)sink_entries_upsert_from_change(&l->versions, &c);
 }
 
 static void on_key(void *context, struct span key, struct span value)

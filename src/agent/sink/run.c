@@ -485,7 +485,7 @@ static int compare(struct runner *r, bool any_version, bool *gaps)
         for (size_t i = 0; i < page.n; i++) {
             const struct feed_change *c = &page.changes[i];
             struct sink_entry *e = sink_entries_find(content, c);
-            if (e && (any_version || sink_entry_was_written_from_change(&r->target, e, c)))
+            if (e && (any_version || sink_entry_matches_feed_change(&r->target, e, c)))
                 e->verified = true;
             *gaps = *gaps || !e || !e->present;
         }
@@ -737,7 +737,7 @@ static int repair(struct runner *r)
     if (status != EXIT_DONE)
         return status;
     for (struct sink_entry *e = r->target.content.first; e; e = e->next)
-        extra += sink_entry_is_in_scope(&r->target, e);
+        extra += sink_entry_exists_and_matches_filter(&r->target, e);
     r->unreported |= extra != r->session.report.extra || r->session.report.repairing;
     r->session.report.extra = extra;
     r->session.report.snapshots += repaired;

@@ -113,10 +113,10 @@ bool sink_entry_is_up_to_date(struct target *t, const struct sink_entry *e,
 /* True if a sink wrote the target's entry `e` from the change `c`. The versions must be equal, and
  * so must the timestamp or the value. Requiring both would be too strict: a user may have edited
  * the value, or an SQL trigger may have changed the timestamp. */
-bool sink_entry_was_written_from_change(struct target *t, const struct sink_entry *e,
-                                        const struct feed_change *c);
+bool sink_entry_matches_feed_change(struct target *t, const struct sink_entry *e,
+                                    const struct feed_change *c);
 /* True if the entry exists at the target and matches this sink's settings for what to copy. */
-bool sink_entry_is_in_scope(const struct target *t, const struct sink_entry *e);
+bool sink_entry_exists_and_matches_filter(const struct target *t, const struct sink_entry *e);
 /* Returns the first entry, starting at e, that is present and selected by the sink's settings, or
  * NULL. */
 struct sink_entry *sink_next_in_scope(const struct target *t, struct sink_entry *e);
@@ -135,7 +135,7 @@ void sink_set_feed_position(char position[POSITION_MAX], struct span text);
 void sink_format_feed_position_prefix(const struct target *t, struct buf *out);
 /* Records the error that the feed position stored at the target is not the expected one. Returns
  * false. */
-bool sink_report_position_mismatch(struct target *t);
+bool sink_set_feed_position_mismatch_error(struct target *t);
 /* Returns false and records an error if another cluster wrote the given feed position and the
  * "overwrite" setting is off. */
 bool sink_target_check_same_cluster(struct target *t, const char *position);

@@ -54,7 +54,7 @@ void sink_format_feed_position_prefix(const struct target *t, struct buf *out)
     buf_format(out, "%s%08" PRIx32 ":", t->cluster, scope);
 }
 
-bool sink_report_position_mismatch(struct target *t)
+bool sink_set_feed_position_mismatch_error(struct target *t)
 {
     return sink_set_error(
         &t->fault, false,
@@ -79,14 +79,14 @@ bool sink_entry_is_up_to_date(struct target *t, const struct sink_entry *e,
     return e->digest == digest;
 }
 
-bool sink_entry_was_written_from_change(struct target *t, const struct sink_entry *e,
-                                        const struct feed_change *c)
+bool sink_entry_matches_feed_change(struct target *t, const struct sink_entry *e,
+                                    const struct feed_change *c)
 {
     return (e && e->present && e->version == c->version && e->updated_ms == c->updated_ms) ||
            sink_entry_is_up_to_date(t, e, c);
 }
 
-bool sink_entry_is_in_scope(const struct target *t, const struct sink_entry *e)
+bool sink_entry_exists_and_matches_filter(const struct target *t, const struct sink_entry *e)
 {
     const struct feed_change c = { .flag = e->flag, .environment = e->environment, .key = e->key };
     return e->present && sink_should_export_change(t->settings, &c);
@@ -94,7 +94,7 @@ bool sink_entry_is_in_scope(const struct target *t, const struct sink_entry *e)
 
 struct sink_entry *sink_next_in_scope(const struct target *t, struct sink_entry *e)
 {
-    while (e && !sink_entry_is_in_scope(t, e))
+    while (e && !sink_entry_exists_and_matches_filter(t, e))
         e = e->next;
     return e;
 }
@@ -111,7 +111,7 @@ struct sink_entry *sink_add_entry_from_message(struct target *t, struct feed_cha
                                                struct span message)
 {
     sink_parse_message_version(message, c);
-    struct sink_entry *e = sink_entries_put_change(&t->content, c);
+    struct sink_entry *e = sink_entries_upsert_from_change(&t->content, c);
     e->digest = message.len ? sink_message_digest(message) : 0;
     return e;
 }

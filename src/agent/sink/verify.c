@@ -97,7 +97,7 @@ static int collect_later_changes(struct verifier *v)
         const struct feed_cursor after = page.cursor;
         status = read_page(v, &after, NULL, &page);
         for (size_t i = 0; status == EXIT_DONE && i < page.n; i++)
-            (void)sink_entries_put_change(&v->changed, &page.changes[i]);
+            (void)sink_entries_upsert_from_change(&v->changed, &page.changes[i]);
     }
     return status;
 }
@@ -158,7 +158,7 @@ static int compare_all(struct verifier *v)
         const struct feed_change c = { .flag = e->flag,
                                        .environment = e->environment,
                                        .key = e->key };
-        if (!e->verified && sink_entry_is_in_scope(&v->target, e) &&
+        if (!e->verified && sink_entry_exists_and_matches_filter(&v->target, e) &&
             !sink_entries_find(&v->changed, &c))
             print_difference(v, "extra", &c, "");
     }

@@ -96,7 +96,7 @@ static bool shrink_batches(struct target *t)
 static bool set_status_error(struct target *t, const struct fetch *f)
 {
     if (f->status == 409)
-        return sink_report_position_mismatch(t);
+        return sink_set_feed_position_mismatch_error(t);
     if (f->status == 413)
         return shrink_batches(t);
     bool refused = f->status < 500 && f->status != 408 && f->status != 429;
@@ -174,7 +174,7 @@ static bool check_webhook(struct target *t)
     if (t->forgets || !check_s || loop_lasting_ms() - t->asked_ms < check_s * 1000)
         return true;
     return ask_position(t, now, &forgets) &&
-           (strcmp(now, t->position) == 0 || sink_report_position_mismatch(t));
+           (strcmp(now, t->position) == 0 || sink_set_feed_position_mismatch_error(t));
 }
 
 static bool write_webhook(struct target *t)

@@ -69,7 +69,7 @@ static void answer_agent_services(struct consul_response_writer *t)
         struct list_item_start mark = consul_begin_list_item(t);
         jsonw_key(&t->w, s.id);
         consul_write_service(t, &s, true);
-        (void)consul_end_list_item(t, mark, true);
+        (void)consul_end_list_item_and_apply_filter(t, mark, true);
     }
     jsonw_object_end(&t->w);
 }
@@ -279,7 +279,7 @@ static void answer_health_service(struct consul_response_writer *t)
     while (next_instance(t, &e, &s)) {
         struct list_item_start mark = consul_begin_list_item(t);
         write_health_entry(t, &s);
-        (void)consul_end_list_item(t, mark, false);
+        (void)consul_end_list_item_and_apply_filter(t, mark, false);
     }
     jsonw_array_end(&t->w);
 }
@@ -411,7 +411,7 @@ static void answer_catalog_service(struct consul_response_writer *t)
     while (next_instance(t, &e, &s)) {
         struct list_item_start mark = consul_begin_list_item(t);
         write_catalog_service(t, &s, FIELDS_ALL);
-        (void)consul_end_list_item(t, mark, false);
+        (void)consul_end_list_item_and_apply_filter(t, mark, false);
     }
     jsonw_array_end(&t->w);
 }
@@ -460,7 +460,7 @@ static bool is_selected(struct consul_response_writer *t, const struct catalog_i
     consul_parse_instance_record(t, i, &one);
     struct list_item_start mark = consul_begin_list_item(t);
     write_catalog_service(t, &one, fields);
-    bool fit = consul_end_list_item(t, mark, false);
+    bool fit = consul_end_list_item_and_apply_filter(t, mark, false);
     t->w.out->len = mark.at;
     t->w.comma = mark.comma;
     return fit;
@@ -565,7 +565,7 @@ static void answer_nodes(struct consul_response_writer *t)
     while ((a = next_node(t, &walk)) != NULL) {
         struct list_item_start mark = consul_begin_list_item(t);
         consul_write_node(t, a);
-        (void)consul_end_list_item(t, mark, false);
+        (void)consul_end_list_item_and_apply_filter(t, mark, false);
     }
     jsonw_array_end(&t->w);
 }
@@ -600,7 +600,7 @@ static void answer_catalog_node(struct consul_response_writer *t)
         if (named)
             jsonw_key(&t->w, s.id);
         consul_write_service(t, &s, false);
-        (void)consul_end_list_item(t, mark, named);
+        (void)consul_end_list_item_and_apply_filter(t, mark, named);
     }
     (named ? jsonw_object_end : jsonw_array_end)(&t->w);
     jsonw_object_end(&t->w);

@@ -215,33 +215,35 @@ bool consul_validate_check(struct consul_request_parser *r, const struct parsed_
                          c->foreign);
 }
 
-struct catalog_check consul_check_to_catalog(const struct parsed_check *g)
+struct catalog_check consul_check_to_catalog(const struct parsed_check *check)
 {
     const char *type;
-    struct span target = target_of(g, &type);
-    struct catalog_check c = { .id = g->id,
-                               .name = g->name,
-                               .notes = g->notes,
+    struct span target = target_of(check, &type);
+    struct catalog_check c = { .id = check->id,
+                               .name = check->name,
+                               .notes = check->notes,
                                .type = span_text(type),
                                .target = target,
-                               .method = g->method,
-                               .body = g->body,
-                               .server_name = g->server_name,
-                               .headers = g->headers.items,
-                               .n_headers = g->headers.n,
-                               .tls = (g->grpc.len && g->grpc_tls) || (g->tcp.len && g->tcp_tls) ||
-                                      (g->h2ping.len && g->h2ping_tls != OPTIONAL_FALSE),
-                               .skip_verify = g->skip_verify,
-                               .failures = (uint16_t)g->failures,
-                               .warnings = (uint16_t)g->warnings,
-                               .successes = (uint16_t)g->successes,
-                               .interval_ms = g->alias.len ? ALIAS_INTERVAL_MS : g->interval_ms,
-                               .timeout_ms = g->timeout_ms,
-                               .ttl_ms = g->ttl_ms,
-                               .hide_after_ms = g->hide_after_ms,
+                               .method = check->method,
+                               .body = check->body,
+                               .server_name = check->server_name,
+                               .headers = check->headers.items,
+                               .n_headers = check->headers.n,
+                               .tls = (check->grpc.len && check->grpc_tls) ||
+                                      (check->tcp.len && check->tcp_tls) ||
+                                      (check->h2ping.len && check->h2ping_tls != OPTIONAL_FALSE),
+                               .skip_verify = check->skip_verify,
+                               .failures = (uint16_t)check->failures,
+                               .warnings = (uint16_t)check->warnings,
+                               .successes = (uint16_t)check->successes,
+                               .interval_ms =
+                                   check->alias.len ? ALIAS_INTERVAL_MS : check->interval_ms,
+                               .timeout_ms = check->timeout_ms,
+                               .ttl_ms = check->ttl_ms,
+                               .hide_after_ms = check->hide_after_ms,
                                .initial = CATALOG_CRITICAL };
-    if (g->status.len)
-        CHECK(catalog_parse_status(g->status, &c.initial));
+    if (check->status.len)
+        CHECK(catalog_parse_status(check->status, &c.initial));
     c.status = c.initial;
     return c;
 }

@@ -130,7 +130,7 @@ void consul_write_raft_indexes(struct consul_response_writer *t, int64_t create,
 }
 
 void consul_write_node_fields(struct consul_response_writer *t, const struct catalog_agent *a,
-                              const char *meta)
+                              const char *meta_field)
 {
     struct catalog_record r = *node_record(t, a);
     consul_write_node_id(t, "ID", a, a->text);
@@ -138,7 +138,7 @@ void consul_write_node_fields(struct consul_response_writer *t, const struct cat
     jsonw_put_text(&t->w, "Address", r.address);
     jsonw_put_text(&t->w, "Datacenter", t->view->datacenter);
     write_node_addresses(t, a, &r);
-    consul_write_meta(t, meta, &r);
+    consul_write_meta(t, meta_field, &r);
 }
 
 void consul_skip_node_fields(struct consul_response_writer *t, const struct catalog_agent *a)
@@ -202,8 +202,8 @@ static bool passes_filter(struct consul_response_writer *t, struct span element,
 /* Applies the request's ?filter= to the JSON written since `start`. That JSON is one array element
  * or, if `is_object_field` is set, one object field. If it does not match, removes it from the
  * output and returns false. */
-bool consul_end_list_item(struct consul_response_writer *t, struct list_item_start start,
-                          bool is_object_field)
+bool consul_end_list_item_and_apply_filter(struct consul_response_writer *t,
+                                           struct list_item_start start, bool is_object_field)
 {
     if (!t->call->filter ||
         passes_filter(t, span_from(buf_all(t->w.out), start.at + start.comma), is_object_field))
@@ -288,11 +288,11 @@ void consul_write_weights(struct consul_response_writer *t, const char *name,
 
 /* Writes the empty Proxy and Connect fields that Consul returns for an instance outside its service
  * mesh. */
-void consul_write_empty_proxy_and_connect(struct consul_response_writer *t, const char *proxy,
-                                          const char *connect)
+void consul_write_empty_proxy_and_connect(struct consul_response_writer *t, const char *proxy_field,
+                                          const char *connect_field)
 {
-    jsonw_put_raw(&t->w, proxy, SPAN("{\"MeshGateway\":{},\"Expose\":{}}"));
-    consul_write_empty_object(t, connect);
+    jsonw_put_raw(&t->w, proxy_field, SPAN("{\"MeshGateway\":{},\"Expose\":{}}"));
+    consul_write_empty_object(t, connect_field);
 }
 
 /* Writes the fields of AgentService in Consul's api package. */
@@ -365,7 +365,7 @@ void consul_write_check(struct consul_response_writer *t, const struct consul_pa
         jsonw_key(&t->w, c->id);
     write_check_object(t, s, c);
     if (t->filters)
-        (void)consul_end_list_item(t, mark, t->named);
+        (void)consul_end_list_item_and_apply_filter(t, mark, t->named);
 }
 
 void consul_write_maintenance_check(struct consul_response_writer *t,

@@ -58,17 +58,17 @@ void consul_write_empty_object(struct consul_response_writer *t, const char *nam
 /* True if the node has all the metadata pairs in the query. */
 bool consul_node_meta_matches(struct consul_response_writer *t, const struct catalog_agent *a);
 void consul_write_node_fields(struct consul_response_writer *t, const struct catalog_agent *a,
-                              const char *meta);
+                              const char *meta_field);
 /* Counts the node in the filter's budget as consul_write_node_fields does, but writes nothing. */
 void consul_skip_node_fields(struct consul_response_writer *t, const struct catalog_agent *a);
 void consul_write_node(struct consul_response_writer *t, const struct catalog_agent *a);
 /* Marks the start of one array element or object field in the output, so that
- * consul_end_list_item can remove it again. */
+ * consul_end_list_item_and_apply_filter can remove it again. */
 struct list_item_start consul_begin_list_item(const struct consul_response_writer *t);
 /* Ends the array element or, if is_object_field is set, the object field that began at `start`. If
  * it fails the request's filter, removes it from the output and returns false. */
-bool consul_end_list_item(struct consul_response_writer *t, struct list_item_start start,
-                          bool is_object_field);
+bool consul_end_list_item_and_apply_filter(struct consul_response_writer *t,
+                                           struct list_item_start start, bool is_object_field);
 /* Parses an instance's record into *out. The record is valid until the next call. */
 void consul_parse_instance_record(struct consul_response_writer *t,
                                   const struct catalog_instance *i,
@@ -77,8 +77,8 @@ void consul_write_meta(struct consul_response_writer *t, const char *name,
                        const struct catalog_record *r);
 void consul_write_tagged_addresses(struct consul_response_writer *t, const char *name,
                                    const struct catalog_record *r);
-void consul_write_empty_proxy_and_connect(struct consul_response_writer *t, const char *proxy,
-                                          const char *connect);
+void consul_write_empty_proxy_and_connect(struct consul_response_writer *t, const char *proxy_field,
+                                          const char *connect_field);
 void consul_write_weights(struct consul_response_writer *t, const char *name,
                           const struct catalog_record *r);
 void consul_write_instance_fields(struct consul_response_writer *t,

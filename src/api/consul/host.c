@@ -91,7 +91,7 @@ static void answer_services(struct consul_response_writer *t)
         struct list_item_start mark = consul_begin_list_item(t);
         jsonw_key(&t->w, s.id);
         consul_write_service(t, &s, true);
-        (void)consul_end_list_item(t, mark, true);
+        (void)consul_end_list_item_and_apply_filter(t, mark, true);
     }
     jsonw_object_end(&t->w);
 }

@@ -51,19 +51,20 @@ struct lookup {
 
 /* Looks up l->name and writes its records into the response. */
 enum dns_code dns_zone_lookup(struct lookup *l);
-bool dns_zone_find_domain(struct lookup *l);
+bool dns_zone_match_query_to_served_domain(struct lookup *l);
 /* True if the query asks for this type or for ANY. */
 bool dns_zone_query_wants_type(const struct lookup *l, enum dns_type type);
 /* Joins the name's first n labels with dots. */
-struct span dns_zone_join_labels(const struct lookup *l, size_t n, char out[DNS_NAME_MAX]);
+struct span dns_zone_join_first_query_labels(const struct lookup *l, size_t n_labels,
+                                             char out[DNS_NAME_MAX]);
 
 /* Looks up a service. The first n labels of the queried name are "tag.name" or "_name._tag". */
-enum dns_code dns_zone_lookup_service(struct lookup *l, size_t n);
+enum dns_code dns_zone_lookup_service(struct lookup *l, size_t n_labels);
 /* Looks up a service in the region that is best for the client's address (GeoDNS). */
-enum dns_code dns_zone_lookup_geo(struct lookup *l, size_t n);
+enum dns_code dns_zone_lookup_service_in_nearest_region(struct lookup *l, size_t n_labels);
 
 /* Executes the prepared query that the first n labels name. */
-enum dns_code dns_zone_lookup_prepared_query(struct lookup *l, size_t n);
+enum dns_code dns_zone_lookup_prepared_query(struct lookup *l, size_t n_labels);
 
 /* record.c */
 bool dns_zone_put_address(const struct lookup *l, struct dns_ref owner,
@@ -77,8 +78,9 @@ bool dns_zone_find_tagged_address(const struct lookup *l, const struct catalog_i
 bool dns_zone_same_address(const struct catalog_address *a, const struct catalog_address *b);
 /* Returns the instance's registered host name in DNS wire format, or an empty span if the name is
  * invalid. */
-struct span dns_zone_read_host_name(const struct lookup *l, const struct catalog_instance *i,
-                                    uint8_t out[DNS_NAME_MAX]);
+struct span dns_zone_encode_instance_host_name(const struct lookup *l,
+                                               const struct catalog_instance *i,
+                                               uint8_t out[DNS_NAME_MAX]);
 /* Writes a CNAME to the host name of i, and the records of that name. */
 void dns_zone_put_cname(struct lookup *l, const struct catalog_instance *i);
 void dns_zone_put_node_records(struct lookup *l, const struct catalog_agent *a);
@@ -90,7 +92,7 @@ void dns_zone_put_ns_records(const struct lookup *l, enum dns_section section);
 enum dns_code dns_zone_lookup_reverse(struct lookup *l);
 /* True if the client may read the host's node record. That requires permission on node records, or
  * on a service that runs on the host. */
-bool dns_zone_may_read_host(const struct lookup *l, const struct catalog_agent *a);
+bool dns_zone_client_may_read_node_record(const struct lookup *l, const struct catalog_agent *a);
 /* True if the client may see the host's address: either it may read the host's node record, or the
  * host runs a cluster member. */
-bool dns_zone_is_host_visible(const struct lookup *l, const struct catalog_agent *a);
+bool dns_zone_client_may_see_host_address(const struct lookup *l, const struct catalog_agent *a);

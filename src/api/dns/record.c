@@ -45,8 +45,9 @@ bool dns_zone_find_tagged_address(const struct lookup *l, const struct catalog_i
     return found;
 }
 
-struct span dns_zone_read_host_name(const struct lookup *l, const struct catalog_instance *i,
-                                    uint8_t out[DNS_NAME_MAX])
+struct span dns_zone_encode_instance_host_name(const struct lookup *l,
+                                               const struct catalog_instance *i,
+                                               uint8_t out[DNS_NAME_MAX])
 {
     struct catalog_record r;
     size_t len = 0;
@@ -69,14 +70,14 @@ void dns_zone_put_cname(struct lookup *l, const struct catalog_instance *i)
     uint8_t bytes[DNS_NAME_MAX];
     if (l->answer->section != DNS_ANSWERS)
         return;
-    struct span name = dns_zone_read_host_name(l, i, bytes);
+    struct span name = dns_zone_encode_instance_host_name(l, i, bytes);
     size_t place = name.len ? dns_put_record(l->answer, l->owner, DNS_CNAME, name) : 0;
     if (!place || l->type == DNS_CNAME || ++l->cnames > ZONE_CNAMES_MAX)
         return;
     struct lookup further = *l;
     dns_split_name(name, &further.name);
     further.owner = dns_ref_to_name(place, name);
-    if (!dns_zone_find_domain(&further)) {
+    if (!dns_zone_match_query_to_served_domain(&further)) {
         if (l->type == DNS_A || l->type == DNS_AAAA)
             l->zone->forward = (struct dns_zone_forward){ .name_at = place, .name_len = name.len };
     } else if (further.n) {
@@ -92,7 +93,7 @@ static void put_node_metadata(const struct lookup *l, const struct catalog_agent
 {
     struct arena *arena = l->view->arena;
     struct catalog_record r;
-    if (!dns_zone_may_read_host(l, a))
+    if (!dns_zone_client_may_read_node_record(l, a))
         return;
     catalog_read_agent_record(a, arena, &r);
     for (size_t k = 0; k < r.n_meta; k++) {
@@ -309,7 +310,7 @@ enum dns_code dns_zone_lookup_reverse(struct lookup *l)
         agent ? NULL : catalog_find_instance_by_address(l->view->catalog, SPAN(CATALOG_NS), &a);
     if (i && (!i->service || dns_zone_same_address(&i->agent->address, &a)))
         agent = i->agent;
-    if (agent && !dns_zone_is_host_visible(l, agent))
+    if (agent && !dns_zone_client_may_see_host_address(l, agent))
         return DNS_REFUSED;
     if (!agent && (!i || (l->view->may && !l->view->may(l->view->context, i->service))))
         return DNS_REFUSED;

@@ -109,7 +109,7 @@ static bool points_to_itself(const struct lookup *l, const struct catalog_instan
     struct catalog_record r;
     if (i->address.host != CATALOG_HOST_NAME || !i->record || l->zone->parsed == ZONE_TAGGED_MAX)
         return false;
-    struct span name = dns_zone_join_labels(l, l->n + l->domain->labels, room);
+    struct span name = dns_zone_join_first_query_labels(l, l->n + l->domain->labels, room);
     /* Search the raw record for the name first, which avoids parsing most records. */
     if (!has_string_with_prefix(kv_value(i->record), name))
         return false;
@@ -192,7 +192,7 @@ static void put_addresses(struct lookup *l, struct walk *w, const struct catalog
     }
     /* An additional RRset is sent completely or not at all (RFC 2181 9). */
     if (!fits && a->section == DNS_ADDITIONALS)
-        dns_remove_records(a, len, (uint16_t)(*count - before));
+        dns_truncate_last_records(a, len, (uint16_t)(*count - before));
     if (any)
         *other = NULL;
 }
@@ -203,7 +203,7 @@ static size_t put_srv(struct lookup *l, const struct catalog_instance *i, struct
 {
     uint8_t bytes[TARGET_BYTES];
     struct span target = t.address->host == CATALOG_HOST_NAME
-                             ? dns_zone_read_host_name(l, t.named, bytes)
+                             ? dns_zone_encode_instance_host_name(l, t.named, bytes)
                              : dns_zone_build_host_name_for_ip(l, t.address, bytes);
     struct dns_srv srv = { 1, catalog_instance_weight(i), i->port };
     struct dns_answer *a = l->answer;
@@ -233,7 +233,7 @@ static void put_target_addresses(const struct lookup *l, const size_t *targets, 
         further.type = DNS_ANY;
         further.owner = dns_ref_to_name(targets[k], names[k]);
         dns_split_name(names[k], &further.name);
-        if (same == k && dns_zone_find_domain(&further) && further.n)
+        if (same == k && dns_zone_match_query_to_served_domain(&further) && further.n)
             (void)dns_zone_lookup(&further);
     }
 }
@@ -339,7 +339,7 @@ static void split(const struct lookup *l, size_t n, struct span *name, struct sp
         *tag = span_is(last, "_tcp") ? SPAN_NONE : span_from(last, 1);
         return;
     }
-    *tag = dns_zone_join_labels(l, n - 1, out);
+    *tag = dns_zone_join_first_query_labels(l, n - 1, out);
 }
 
 static void put_walked_records(struct lookup *l, struct walk *w)
@@ -402,13 +402,13 @@ static enum dns_code missing_service(const struct lookup *l, size_t n)
     return n == 1 && dns_name_label_at(&l->name, 0).data[0] == '_' ? DNS_OK : DNS_NXDOMAIN;
 }
 
-enum dns_code dns_zone_lookup_service(struct lookup *l, size_t n)
+enum dns_code dns_zone_lookup_service(struct lookup *l, size_t n_labels)
 {
     const struct dns_zone_settings *settings = &l->view->settings;
     enum catalog_status worst = settings->only_passing ? CATALOG_PASSING : CATALOG_WARNING;
     char room[DNS_NAME_MAX];
     struct span name, tag;
-    split(l, n, &name, &tag, room);
+    split(l, n_labels, &name, &tag, room);
     if (l->catalog != l->view->catalog && span_is(name, CATALOG_MEMBERS))
         /* Answer SERVFAIL for the service that lists cluster members, because this region does not
          * know another region's members. */
@@ -418,7 +418,7 @@ enum dns_code dns_zone_lookup_service(struct lookup *l, size_t n)
     if (l->view->regions_loading && !l->pinned && !(visible && has_instance(s, tag, worst)))
         return DNS_SERVFAIL;
     if (!visible)
-        return missing_service(l, n);
+        return missing_service(l, n_labels);
     bool degraded = l->view->regions && l->view->regions->degraded;
     l->answer->ttl_s = degraded ? ZONE_GEO_SHORT_TTL_S : settings->service_ttl_s;
     put_records(l, s, tag, worst);
@@ -451,18 +451,21 @@ static enum dns_code execute_query(struct lookup *l, const struct prepared_query
     return DNS_OK;
 }
 
-enum dns_code dns_zone_lookup_prepared_query(struct lookup *l, size_t n)
+enum dns_code dns_zone_lookup_prepared_query(struct lookup *l, size_t n_labels)
 {
     char room[DNS_NAME_MAX];
-    struct span name = dns_zone_join_labels(l, n, room), first = dns_name_label_at(&l->name, 0);
+    struct span name = dns_zone_join_first_query_labels(l, n_labels, room),
+                first = dns_name_label_at(&l->name, 0);
     /* Use separate arenas, because the view's arena is reset while records are written. */
     struct arena arena, scratch;
     struct prepared_query q;
     enum dns_code code;
     bool here = l->catalog == l->view->catalog;
     bool is_protocol = span_is(name, "_tcp") || span_is(name, "_udp");
-    if (n >= 2 && first.data[0] == '_' && dns_name_label_at(&l->name, n - 1).data[0] == '_')
-        name = span_from(dns_zone_join_labels(l, n - 1, room), 1); /* _NAME._PROTOCOL (RFC 2782) */
+    if (n_labels >= 2 && first.data[0] == '_' &&
+        dns_name_label_at(&l->name, n_labels - 1).data[0] == '_')
+        /* _NAME._PROTOCOL (RFC 2782) */
+        name = span_from(dns_zone_join_first_query_labels(l, n_labels - 1, room), 1);
     arena_open(&arena, l->zone->alloc);
     arena_open(&scratch, l->zone->alloc);
     if (here && l->view->kv && !is_protocol &&
@@ -471,9 +474,9 @@ enum dns_code dns_zone_lookup_prepared_query(struct lookup *l, size_t n)
     /* No prepared query has this name. In a domain where the label "service" is optional, "X.query"
      * can also mean tag X of a service named "query". */
     else if (l->domain->brief)
-        code = is_protocol ? DNS_OK : dns_zone_lookup_service(l, n + 1);
+        code = is_protocol ? DNS_OK : dns_zone_lookup_service(l, n_labels + 1);
     else /* For another region answer SERVFAIL, because its prepared queries are not known here. */
-        code = here ? missing_service(l, n) : DNS_SERVFAIL;
+        code = here ? missing_service(l, n_labels) : DNS_SERVFAIL;
     arena_close(&scratch);
     arena_close(&arena);
     return code;
@@ -494,17 +497,17 @@ static struct geo_answer locate(struct lookup *l)
     return found;
 }
 
-enum dns_code dns_zone_lookup_geo(struct lookup *l, size_t n)
+enum dns_code dns_zone_lookup_service_in_nearest_region(struct lookup *l, size_t n_labels)
 {
     char room[DNS_NAME_MAX];
     struct catalog_region_query wish = { .here = l->view->catalog, .regions = l->view->regions };
     if (!wish.regions)
         return DNS_SERVFAIL;
-    split(l, n, &wish.service, &wish.tag, room);
+    split(l, n_labels, &wish.service, &wish.tag, room);
     struct geo_answer found = locate(l);
     struct catalog_region_choice c = catalog_choose_region(&wish, found.regions, found.n);
     if (!c.service || (l->view->may && !l->view->may(l->view->context, c.service)))
-        return missing_service(l, n);
+        return missing_service(l, n_labels);
     bool calm = !wish.regions->unsettled && c.fit == CATALOG_FIT;
     l->answer->ttl_s = calm ? ZONE_GEO_TTL_S : ZONE_GEO_SHORT_TTL_S;
     /* If the chosen region has only failing instances, return them anyway. That is better than an

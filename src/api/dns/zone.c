@@ -59,7 +59,7 @@ void dns_zone_close(struct dns_zone *z)
     mem_free(z->alloc, z, sizeof(*z));
 }
 
-bool dns_zone_find_domain(struct lookup *l)
+bool dns_zone_match_query_to_served_domain(struct lookup *l)
 {
     const struct dns_name *name = &l->name;
     l->domain = NULL;
@@ -88,10 +88,11 @@ static bool label_is(const struct lookup *l, size_t i, const char *text)
     return span_is(dns_name_label_at(&l->name, i), text);
 }
 
-struct span dns_zone_join_labels(const struct lookup *l, size_t n, char out[DNS_NAME_MAX])
+struct span dns_zone_join_first_query_labels(const struct lookup *l, size_t n_labels,
+                                             char out[DNS_NAME_MAX])
 {
     size_t len = 0;
-    for (size_t i = 0; i < n; i++) {
+    for (size_t i = 0; i < n_labels; i++) {
         struct span label = dns_name_label_at(&l->name, i);
         if (i)
             out[len++] = '.';
@@ -101,7 +102,7 @@ struct span dns_zone_join_labels(const struct lookup *l, size_t n, char out[DNS_
     return span_of(out, len);
 }
 
-bool dns_zone_may_read_host(const struct lookup *l, const struct catalog_agent *a)
+bool dns_zone_client_may_read_node_record(const struct lookup *l, const struct catalog_agent *a)
 {
     const struct dns_zone_view *v = l->view;
     if (!v->may || v->may(v->context, NULL))
@@ -112,20 +113,20 @@ bool dns_zone_may_read_host(const struct lookup *l, const struct catalog_agent *
     return false;
 }
 
-bool dns_zone_is_host_visible(const struct lookup *l, const struct catalog_agent *a)
+bool dns_zone_client_may_see_host_address(const struct lookup *l, const struct catalog_agent *a)
 {
-    return a->member || dns_zone_may_read_host(l, a);
+    return a->member || dns_zone_client_may_read_node_record(l, a);
 }
 
 static enum dns_code lookup_node(struct lookup *l, size_t n)
 {
     char text[DNS_NAME_MAX];
     const struct catalog_agent *a = catalog_find_node_ignoring_case(
-        l->catalog, SPAN(CATALOG_NS), dns_zone_join_labels(l, n, text));
+        l->catalog, SPAN(CATALOG_NS), dns_zone_join_first_query_labels(l, n, text));
     /* For an unknown node of another region, answer SERVFAIL instead of NXDOMAIN, because the local
      * copy of that region's catalog lacks some nodes. */
     bool remote = l->catalog != l->view->catalog;
-    if (!a || !dns_zone_is_host_visible(l, a) || (remote && !a->itself))
+    if (!a || !dns_zone_client_may_see_host_address(l, a) || (remote && !a->itself))
         return remote ? DNS_SERVFAIL : DNS_NXDOMAIN;
     dns_zone_put_node_records(l, a);
     return DNS_OK;
@@ -154,7 +155,7 @@ static const struct kind {
 
 static const struct kind *kind_of(const struct lookup *l, size_t i)
 {
-    static const struct kind geo = { "geo", dns_zone_lookup_geo };
+    static const struct kind geo = { "geo", dns_zone_lookup_service_in_nearest_region };
     if (l->view->geo && !l->pinned && label_is(l, i, geo.label))
         return &geo;
     for (size_t k = 0; k < sizeof(kinds) / sizeof(kinds[0]); k++)
@@ -230,7 +231,7 @@ static enum dns_code look(struct lookup *l, const struct dns_question *q)
     if (q->class != DNS_IN && q->class != DNS_ANY)
         return DNS_REFUSED;
     dns_split_name(q->name, &l->name);
-    bool ours = dns_zone_find_domain(l);
+    bool ours = dns_zone_match_query_to_served_domain(l);
     bool transfer = q->type == DNS_AXFR || q->type == DNS_IXFR;
     if (ours && transfer)
         return DNS_NOTIMP;

@@ -35,7 +35,7 @@ bool rest_is_raw_kv_request(const struct rest_call *c)
     return c->route == ROUTE_KEY || c->route == ROUTE_KEYS;
 }
 
-bool rest_should_shed_request(struct rest_call *c)
+bool rest_degraded_region_rejects_request(struct rest_call *c)
 {
     if (c->route == ROUTE_CONFIG_LIST && c->limit > REST_PAGE_DEFAULT)
         c->limit = REST_PAGE_DEFAULT;

@@ -297,7 +297,7 @@ static bool writes_default(const struct rest_call *c)
         return !set->undoes && !c->consent.restores_all;
     for (uint32_t i = 0; jdoc_is(set->list, JDOC_ARRAY) && i < set->list->n; i++) {
         const struct jdoc *item = &set->list->items[i];
-        if (!change_item_targets_service(item) && !jdoc_get_text(item, "environment").len)
+        if (!change_item_is_service_registry_write(item) && !jdoc_get_text(item, "environment").len)
             return true;
     }
     return false;

@@ -25,10 +25,10 @@ bool xds_parse_cluster_name(struct span text, struct xds_target *out)
 
 /* Returns the name of an xDS cluster. gRPC cannot mix TLS and plaintext endpoints in one cluster,
  * so it gets a separate cluster with the suffix "@tls" for mutual TLS. */
-struct span xds_format_cluster_name(struct xds_builder *m, const struct xds_service *v,
+struct span xds_format_cluster_name(struct xds_builder *m, const struct xds_service *service,
                                     const struct mesh_weighted_target *target)
 {
-    struct span subset = WHEN(target->subset >= 0, v->traffic.subsets[target->subset].name);
+    struct span subset = WHEN(target->subset >= 0, service->traffic.subsets[target->subset].name);
     bool tls =
         m->client->grpc && m->client->identity && xds_lookup_service(m, target->to, true)->meshed;
     return arena_format_span(m->arena, "%.*s/%.*s%s%.*s%s", SPAN_ARG(target->to.ns),

@@ -153,14 +153,15 @@ static struct span secret(struct arena *a, const char *name, struct span body)
                MSG(value, 2, TEXT(name, 1, name), body));
 }
 
-struct span xds_build_identity_secret(struct span chain, struct span key, struct arena *a)
+struct span xds_encode_sds_identity_cert(struct span cert_chain, struct span key, struct arena *a)
 {
     return secret(a, "identity",
-                  MSG(tls_certificate, 2, MSG(certificate_chain, 1, BYTES(inline_bytes, 2, chain)),
+                  MSG(tls_certificate, 2,
+                      MSG(certificate_chain, 1, BYTES(inline_bytes, 2, cert_chain)),
                       MSG(private_key, 2, BYTES(inline_bytes, 2, key))));
 }
 
-struct span xds_build_root_ca_secret(struct span roots, struct span crl, struct arena *a)
+struct span xds_encode_sds_root_ca(struct span roots, struct span crl, struct arena *a)
 {
     return secret(a, "roots",
                   MSG(validation_context, 4, MSG(trusted_ca, 1, BYTES(inline_bytes, 2, roots)),

@@ -65,6 +65,6 @@ struct span xds_resource_name(struct span any);
 bool xds_type_requires_full_state(enum xds_type type);
 
 /* Encodes the SDS secret "identity" from a certificate chain and its private key, both in PEM. */
-struct span xds_build_identity_secret(struct span chain, struct span key, struct arena *a);
+struct span xds_encode_sds_identity_cert(struct span cert_chain, struct span key, struct arena *a);
 /* Encodes the SDS secret "roots" from the trusted roots and revocation lists, both in PEM. */
-struct span xds_build_root_ca_secret(struct span roots, struct span crl, struct arena *a);
+struct span xds_encode_sds_root_ca(struct span roots, struct span crl, struct arena *a);

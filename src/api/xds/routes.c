@@ -9,19 +9,19 @@ static bool gets_calls(const struct xds_service *v, const struct mesh_weighted_t
     return s->percent && (s->subset < 0 || (v->live >> s->subset & 1));
 }
 
-struct span xds_encode_weighted_clusters(struct xds_builder *m, const struct xds_service *v,
+struct span xds_encode_weighted_clusters(struct xds_builder *m, const struct xds_service *service,
                                          const struct mesh_route *route, bool tcp)
 {
     struct arena *a = m->arena;
     struct xds_list clusters = { 0 };
     uint32_t total = 0;
     for (size_t i = 0; i < route->n_shares; i++)
-        total += gets_calls(v, &route->shares[i]) ? route->shares[i].percent : 0;
+        total += gets_calls(service, &route->shares[i]) ? route->shares[i].percent : 0;
     for (const struct mesh_weighted_target *s = route->shares; s < route->shares + route->n_shares;
          s++)
-        if (total ? gets_calls(v, s) : s->percent > 0)
+        if (total ? gets_calls(service, s) : s->percent > 0)
             xds_list_append(a, &clusters,
-                            MSG(clusters, 1, BYTES(name, 1, xds_format_cluster_name(m, v, s)),
+                            MSG(clusters, 1, BYTES(name, 1, xds_format_cluster_name(m, service, s)),
                                 tcp ? INT(weight, 2, s->percent) : WRAPPED(weight, 2, s->percent)));
     /* Send the total weight only to gRPC. Its older releases require the field, but Envoy warns
      * about it. */

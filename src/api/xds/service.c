@@ -51,7 +51,7 @@ uint64_t xds_status_change_counter(const struct xds *x)
     return x->facts;
 }
 
-bool xds_invalidate_service(struct xds *x, struct mesh_name name, bool config_changed)
+bool xds_mark_service_changed(struct xds *x, struct mesh_name name, bool config_changed)
 {
     struct span text = mesh_format_name("", name, &x->scratch);
     struct xds_service *v = (void *)tree_find(&x->services, &text);
@@ -103,13 +103,13 @@ struct xds_service *xds_acquire_service(struct xds *x, struct span name)
     return v;
 }
 
-void xds_release_service(struct xds *x, struct xds_service *v)
+void xds_release_service(struct xds *x, struct xds_service *service)
 {
-    if (--v->users)
+    if (--service->users)
         return;
-    arena_close(&v->config_memory);
-    arena_close(&v->memory);
-    xds_tree_remove_and_free(&x->services, &v->named, sizeof(*v), x->alloc);
+    arena_close(&service->config_memory);
+    arena_close(&service->memory);
+    xds_tree_remove_and_free(&x->services, &service->named, sizeof(*service), x->alloc);
 }
 
 /* ---- instances ---- */
@@ -234,18 +234,19 @@ static void read_instances(struct xds *x, struct xds_service *v, const struct xd
     arena_close(&old);
 }
 
-void xds_service_refresh(struct xds *x, struct xds_service *v, const struct xds_view *view)
+void xds_service_refresh(struct xds *x, struct xds_service *service, const struct xds_view *view)
 {
-    uint16_t live = v->live;
-    bool meshed = v->meshed;
-    if (!v->stale)
+    uint16_t live = service->live;
+    bool meshed = service->meshed;
+    if (!service->stale)
         return;
-    if (v->config_stale) {
-        arena_reset(&v->config_memory);
-        xds_load_traffic_config(view->kv, v->name, &v->config_memory, &v->traffic, &v->source);
+    if (service->config_stale) {
+        arena_reset(&service->config_memory);
+        xds_load_traffic_config(view->kv, service->name, &service->config_memory, &service->traffic,
+                                &service->source);
     }
-    read_instances(x, v, view);
-    v->version++;
-    v->shape += v->config_stale || live != v->live || meshed != v->meshed;
-    v->stale = v->config_stale = false;
+    read_instances(x, service, view);
+    service->version++;
+    service->shape += service->config_stale || live != service->live || meshed != service->meshed;
+    service->stale = service->config_stale = false;
 }

@@ -20,11 +20,11 @@ struct xds_session *xds_session_open(struct xds *x, bool delta, uint64_t seed,
     return s;
 }
 
-void xds_free_service_reference(struct xds_session *s, struct xds_service_reference *u)
+void xds_free_service_reference(struct xds_session *s, struct xds_service_reference *reference)
 {
-    map_remove(&s->use_of, (uintptr_t)u->service);
-    xds_release_service(s->xds, u->service);
-    mem_free(s->xds->alloc, u, sizeof(*u));
+    map_remove(&s->use_of, (uintptr_t)reference->service);
+    xds_release_service(s->xds, reference->service);
+    mem_free(s->xds->alloc, reference, sizeof(*reference));
     s->xds->facts++;
 }
 

@@ -62,7 +62,7 @@ struct xds *xds_open(struct alloc *alloc);
 void xds_close(struct xds *x); /* close all sessions first */
 /* Marks a service's instances as changed, and also its mesh configs if `config_changed` is set.
  * Returns false if no client uses the service. */
-bool xds_invalidate_service(struct xds *x, struct mesh_name name, bool config_changed);
+bool xds_mark_service_changed(struct xds *x, struct mesh_name name, bool config_changed);
 void xds_invalidate_all(struct xds *x);
 void xds_invalidate_resolved_host_names(struct xds *x);
 /* Makes all sessions re-evaluate their clients' permissions. */

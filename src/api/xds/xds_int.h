@@ -70,8 +70,8 @@ struct xds {
 };
 
 struct xds_service *xds_acquire_service(struct xds *x, struct span name);
-void xds_release_service(struct xds *x, struct xds_service *v);
-void xds_service_refresh(struct xds *x, struct xds_service *v, const struct xds_view *view);
+void xds_release_service(struct xds *x, struct xds_service *service);
+void xds_service_refresh(struct xds *x, struct xds_service *service, const struct xds_view *view);
 
 /* ---- session.c, sync.c ---- */
 
@@ -123,7 +123,7 @@ struct xds_session {
 struct xds_session_resource *xds_find_or_add_resource(struct xds_session *s, enum xds_type type,
                                                       struct span name);
 void xds_prune_unused_resources(struct xds_session *s, enum xds_type type);
-void xds_free_service_reference(struct xds_session *s, struct xds_service_reference *u);
+void xds_free_service_reference(struct xds_session *s, struct xds_service_reference *reference);
 #define XDS_EACH(e, path, watch)                                                                   \
     for (tree_path_open(&(watch)->entries, &(path));                                               \
          ((e) = (void *)tree_path_next(&(path))) != NULL;)
@@ -159,7 +159,7 @@ struct xds_target {
     bool tls;
 };
 bool xds_parse_cluster_name(struct span text, struct xds_target *out);
-struct span xds_format_cluster_name(struct xds_builder *m, const struct xds_service *v,
+struct span xds_format_cluster_name(struct xds_builder *m, const struct xds_service *service,
                                     const struct mesh_weighted_target *target);
 
 /* Lists the names of the clusters that a wildcard subscription covers. */
@@ -172,7 +172,7 @@ struct span xds_build_routes(struct xds_builder *m, struct span name);
 
 /* Encodes the fields of a WeightedCluster message, with one entry for each destination of the route
  * that currently gets traffic. */
-struct span xds_encode_weighted_clusters(struct xds_builder *m, const struct xds_service *v,
+struct span xds_encode_weighted_clusters(struct xds_builder *m, const struct xds_service *service,
                                          const struct mesh_route *route, bool tcp);
 struct span xds_encode_string_matcher(struct arena *a, struct span pattern);
 struct span xds_encode_dns_cache_config(struct arena *a);

@@ -7,21 +7,21 @@
 
 static int auth_enable(const struct options *o, struct arena *arena)
 {
-    struct auth_call *c = auth_call_begin(o, arena);
+    struct auth_call *c = auth_call_new_from_cli_args(o, arena);
     return auth_call_send_and_print(c, "/etcdserverpb.Auth/AuthEnable",
                                     "authentication is enabled");
 }
 
 static int auth_disable(const struct options *o, struct arena *arena)
 {
-    struct auth_call *c = auth_call_begin(o, arena);
+    struct auth_call *c = auth_call_new_from_cli_args(o, arena);
     return auth_call_send_and_print(c, "/etcdserverpb.Auth/AuthDisable",
                                     "authentication is disabled");
 }
 
 static int auth_status(const struct options *o, struct arena *arena)
 {
-    struct auth_call *c = auth_call_begin(o, arena);
+    struct auth_call *c = auth_call_new_from_cli_args(o, arena);
     struct pb_auth_status_response r;
     int status = auth_call_send(c, "/etcdserverpb.Auth/AuthStatus");
     if (status != EXIT_DONE)

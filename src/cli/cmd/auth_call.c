@@ -7,7 +7,7 @@
 #include "cli/output.h"
 #include "cli/table.h"
 
-struct auth_call *auth_call_begin(const struct options *o, struct arena *arena)
+struct auth_call *auth_call_new_from_cli_args(const struct options *o, struct arena *arena)
 {
     struct auth_call *c = ARENA_NEW(arena, struct auth_call);
     *c = (struct auth_call){ .o = o, .arena = arena };

@@ -11,7 +11,7 @@ struct auth_call {
     struct span name, second; /* the arguments after the verb */
 };
 
-struct auth_call *auth_call_begin(const struct options *o, struct arena *arena);
+struct auth_call *auth_call_new_from_cli_args(const struct options *o, struct arena *arena);
 /* Sends c->request, wipes and closes it, and sets c->answer. Returns an exit status. */
 int auth_call_send(struct auth_call *c, const char *path);
 /* Like auth_call_send, and prints `text` on success. */

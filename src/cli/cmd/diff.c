@@ -22,7 +22,7 @@ static void explain_empty_diff(const struct options *o, const char *name)
     if (!name || option_flag(o, "inherited"))
         cli_explain_empty_result(o, "no differences; if you expected some, check the name");
     else if (cli_key_has_no_history(o, from, name) && (!to || cli_key_has_no_history(o, to, name)))
-        cli_report_no_history(o, EXIT_DONE, name);
+        cli_print_no_history_message(o, EXIT_DONE, name);
 }
 
 /* Runs `confman diff KEY` and `confman flag diff NAME`. In the latter, args[0] is "diff", so the

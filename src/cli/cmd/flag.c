@@ -113,7 +113,7 @@ static int run_history(const struct options *o, struct arena *arena)
         json_decref(page);
     } while (status == EXIT_DONE && revision);
     if (status == EXIT_DONE && !json_array_size(items)) {
-        status = cli_report_no_history(o, EXIT_REFUSED, o->args[1]);
+        status = cli_print_no_history_message(o, EXIT_REFUSED, o->args[1]);
     } else if (status == EXIT_DONE && o->json) {
         door_print(all, false);
         putchar('\n');
@@ -341,7 +341,7 @@ static int run_set(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE) {
         warn_of_missing_rule(o, buf_all(&body));
         if (!dry_run_is_active() && !switches_off(buf_all(&body)))
-            cli_warn_of_local_override(o, option_text(o, "environment"), o->args[1]);
+            cli_warn_if_flag_overridden_in_region(o, option_text(o, "environment"), o->args[1]);
     }
     if (status == EXIT_DONE && f) {
         if (!report_local_override(f))

@@ -241,7 +241,7 @@ static void note_names(const struct options *o, const char *prefix)
 {
     if (option_text(o, "environment"))
         cli_warn_if_unknown_environment(o, option_text(o, "environment"));
-    cli_warn_if_literal_wildcard(prefix);
+    cli_warn_if_name_contains_asterisk(prefix);
 }
 
 int cli_grant(const struct options *o, struct arena *arena)

@@ -557,7 +557,7 @@ static int run_init(const struct options *o, struct arena *arena)
         status = setup_validate_peer_certs(&x.setup, SPAN_NONE);
     if (status == EXIT_DONE)
         status = setup_commit_settings_file(&x.setup);
-    setup_finish_or_roll_back(&x.setup, status, false);
+    setup_unlock_dir_and_clean_up_on_error(&x.setup, status, false);
     if (status == EXIT_DONE) {
         bool lasts = file && strcmp(file, "-") != 0 && strncmp(file, "/dev/", 5) != 0;
         setup_store_cli_context(&x.setup, NULL, NULL,

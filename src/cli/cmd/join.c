@@ -315,7 +315,7 @@ static int run_join(const struct options *o, struct arena *arena)
         status = check_own_seal(&j);
     if (status == EXIT_DONE)
         status = store_answer(&j);
-    setup_finish_or_roll_back(&j.setup, status, j.may_be_recorded);
+    setup_unlock_dir_and_clean_up_on_error(&j.setup, status, j.may_be_recorded);
     if (status == EXIT_DONE) {
         const char *cluster = json_string_value(json_object_get(j.answer, "cluster"));
         const char *members = list_members(&j, "client");

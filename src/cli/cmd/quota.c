@@ -147,7 +147,7 @@ static int set_limits(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE && strcmp(o->args[1], "user") == 0)
         door_warn_if_missing(o, "/v1/users/", "user", o->args[2]);
     if (status == EXIT_DONE || status == EXIT_DRY_RUN)
-        cli_warn_if_literal_wildcard(o->args[2]);
+        cli_warn_if_name_contains_asterisk(o->args[2]);
     return status;
 }
 

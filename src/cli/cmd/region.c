@@ -254,7 +254,7 @@ static int print_response(const struct options *o, const struct verb *v, json_t 
         return 0;
     }
     v->print(a);
-    return v->print == print_exposure ? cli_print_conflicts_at_risk(o, a) : 0;
+    return v->print == print_exposure ? cli_print_conflicts_lost_if_region_fails(o, a) : 0;
 }
 
 /* Sends the verb's request and prints the response. On entry *page is the page token, or NULL for
@@ -359,7 +359,7 @@ static bool deletes_copies(const struct options *o)
 
 static int run_share(const struct options *o, struct arena *arena)
 {
-    cli_warn_if_literal_wildcard(o->args[1]);
+    cli_warn_if_name_contains_asterisk(o->args[1]);
     if (dry_run_is_active())
         deletes_copies(o);
     return run_region(o, arena);

@@ -11,7 +11,7 @@ static const char *const rights[] = { "read", "write", "readwrite" }; /* authpb.
 
 static int role_add(const struct options *o, struct arena *arena)
 {
-    struct auth_call *c = auth_call_begin(o, arena);
+    struct auth_call *c = auth_call_new_from_cli_args(o, arena);
     struct pb_auth_role_add_request m = { .name = c->name };
     pb_auth_role_add_request_encode(&m, &c->request);
     return auth_call_send_and_print(c, "/etcdserverpb.Auth/RoleAdd", "the role is added");
@@ -19,7 +19,7 @@ static int role_add(const struct options *o, struct arena *arena)
 
 static int role_delete(const struct options *o, struct arena *arena)
 {
-    struct auth_call *c = auth_call_begin(o, arena);
+    struct auth_call *c = auth_call_new_from_cli_args(o, arena);
     struct pb_auth_role_delete_request m = { .role = c->name };
     pb_auth_role_delete_request_encode(&m, &c->request);
     return auth_call_send_and_print(c, "/etcdserverpb.Auth/RoleDelete", "the role is deleted");
@@ -27,7 +27,7 @@ static int role_delete(const struct options *o, struct arena *arena)
 
 static int role_list(const struct options *o, struct arena *arena)
 {
-    struct auth_call *c = auth_call_begin(o, arena);
+    struct auth_call *c = auth_call_new_from_cli_args(o, arena);
     struct pb_auth_role_list_response r;
     int status = auth_call_send(c, "/etcdserverpb.Auth/RoleList");
     if (status != EXIT_DONE)
@@ -60,7 +60,7 @@ static void add_permission(struct table *t, const struct pb_permission *p, const
 
 static int role_get(const struct options *o, struct arena *arena)
 {
-    struct auth_call *c = auth_call_begin(o, arena);
+    struct auth_call *c = auth_call_new_from_cli_args(o, arena);
     struct pb_auth_role_get_request m = { .role = c->name };
     struct pb_auth_role_get_response r;
     struct buf b;
@@ -99,7 +99,7 @@ static int role_get(const struct options *o, struct arena *arena)
 
 static int role_grant(const struct options *o, struct arena *arena)
 {
-    struct auth_call *c = auth_call_begin(o, arena);
+    struct auth_call *c = auth_call_new_from_cli_args(o, arena);
     struct pb_permission p = { .perm_type = -1, .key = span_text(c->o->args[3]) };
     struct pb_auth_role_grant_permission_request m = { .name = c->name, .perm = &p };
     for (int i = 0; i < 3; i++)
@@ -110,7 +110,7 @@ static int role_grant(const struct options *o, struct arena *arena)
                          "role grant-permission: \"%s\" is not read, write or "
                          "readwrite",
                          c->o->args[2]);
-    cli_warn_if_literal_wildcard(c->o->args[3]);
+    cli_warn_if_name_contains_asterisk(c->o->args[3]);
     p.range_end = range_end_of(c->o, &p.key, c->arena);
     pb_auth_role_grant_permission_request_encode(&m, &c->request);
     return auth_call_send_and_print(c, "/etcdserverpb.Auth/RoleGrantPermission",
@@ -119,7 +119,7 @@ static int role_grant(const struct options *o, struct arena *arena)
 
 static int role_revoke(const struct options *o, struct arena *arena)
 {
-    struct auth_call *c = auth_call_begin(o, arena);
+    struct auth_call *c = auth_call_new_from_cli_args(o, arena);
     struct pb_auth_role_revoke_permission_request m = { .role = c->name, .key = c->second };
     m.range_end = range_end_of(c->o, &m.key, c->arena);
     pb_auth_role_revoke_permission_request_encode(&m, &c->request);

@@ -66,7 +66,7 @@ static int check_names(const struct options *o, int64_t changed)
             unknown[n++] = o->args[i];
     int status = !changed && n == o->n_args - 1 ? EXIT_REFUSED : EXIT_DONE;
     for (int i = 0; i < n; i++)
-        cli_report_no_history(o, status, unknown[i]);
+        cli_print_no_history_message(o, status, unknown[i]);
     if (n)
         cli_warn_if_unknown_environment(o, environment);
     return status;

@@ -108,7 +108,7 @@ static void note_names(const struct options *o, const json_t *guard)
     const char *name = o->args[1];
     const json_t *environment;
     size_t i;
-    if (!cli_warn_if_literal_wildcard(name) && guard && *name && !strchr(name, '/') &&
+    if (!cli_warn_if_name_contains_asterisk(name) && guard && *name && !strchr(name, '/') &&
         !jsonr_get_bool(guard, "flags") && !requires_review(guard) &&
         !jsonr_get_bool(guard, "refuse_raw"))
         fprintf(stderr, "note: this guard covers only the key %s; a prefix ends with a slash\n",

@@ -647,7 +647,7 @@ static int claim_directory(struct setup *s)
      * lock. */
     int status = check_unused(s);
     if (status != EXIT_DONE)
-        setup_finish_or_roll_back(s, EXIT_DONE, false);
+        setup_unlock_dir_and_clean_up_on_error(s, EXIT_DONE, false);
     return status;
 }
 
@@ -711,7 +711,8 @@ int setup_begin(struct setup *s, const struct options *o, struct arena *arena)
     uint64_t size = 0;
     status = prepare_directory(s);
     if (status != EXIT_DONE)
-        setup_finish_or_roll_back(s, status, file_size(s->marker, &size) == ERR_OK && size);
+        setup_unlock_dir_and_clean_up_on_error(s, status,
+                                               file_size(s->marker, &size) == ERR_OK && size);
     return status;
 }
 
@@ -728,12 +729,12 @@ int setup_commit_settings_file(struct setup *s)
     return status;
 }
 
-void setup_finish_or_roll_back(struct setup *s, int status, bool resumable)
+void setup_unlock_dir_and_clean_up_on_error(struct setup *s, int exit_status, bool resumable)
 {
-    bool clean = status == EXIT_DONE || (remove_own_files(s) && !resumable);
+    bool clean = exit_status == EXIT_DONE || (remove_own_files(s) && !resumable);
     if (clean)
         (void)unlink(setup_file_path(s, MARKER_FILE));
-    if (status != EXIT_DONE && s->made_dir)
+    if (exit_status != EXIT_DONE && s->made_dir)
         (void)rmdir(s->dir);
     file_close(s->marker);
 }

@@ -39,7 +39,7 @@ extern const struct cli_option opt_advertise, opt_member_dir, opt_member_name, o
         &opt_metrics_port, &opt_set, &opt_setup_json
 
 /* Validates the options, and claims the directory. After success, call
- * setup_finish_or_roll_back. */
+ * setup_unlock_dir_and_clean_up_on_error. */
 int setup_begin(struct setup *s, const struct options *o, struct arena *arena);
 void setup_set_setting(struct setup *s, const char *name, const char *value);
 const char *setup_file_path(const struct setup *s, const char *file);
@@ -56,7 +56,7 @@ int setup_validate_peer_certs(const struct setup *s, struct span cluster_cas);
 int setup_commit_settings_file(struct setup *s);
 /* Unlocks the member's directory. Unless status is EXIT_DONE, removes the files that were written.
  * The marker file "unfinished" is kept if `resumable` is set. */
-void setup_finish_or_roll_back(struct setup *s, int status, bool resumable);
+void setup_unlock_dir_and_clean_up_on_error(struct setup *s, int exit_status, bool resumable);
 /* Stores a context for the user root. A failure only prints a warning. */
 void setup_store_cli_context(struct setup *s, const char *members, const char *cluster,
                              const char *password_file);

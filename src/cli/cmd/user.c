@@ -51,7 +51,7 @@ static void describe(const struct auth_call *c, const char *action)
 
 static int user_add(const struct options *o, struct arena *arena)
 {
-    struct auth_call *c = auth_call_begin(o, arena);
+    struct auth_call *c = auth_call_new_from_cli_args(o, arena);
     struct pb_user_add_options options = { .no_password = option_flag(c->o, "no-password") };
     struct pb_auth_user_add_request m = { .options = &options };
     int status = new_password(c, 0, &m.password);
@@ -111,7 +111,7 @@ static bool cannot_have_password(const struct options *o, const char *name)
 
 static int user_password(const struct options *o, struct arena *arena)
 {
-    struct auth_call *c = auth_call_begin(o, arena);
+    struct auth_call *c = auth_call_new_from_cli_args(o, arena);
     struct pb_auth_user_change_password_request m = { .name = SPAN_NONE };
     size_t known = existing_name_length(o, c->name);
     const char *other = option_flag(o, "no-password")         ? "no-password"
@@ -137,7 +137,7 @@ static int user_password(const struct options *o, struct arena *arena)
 
 static int user_delete(const struct options *o, struct arena *arena)
 {
-    struct auth_call *c = auth_call_begin(o, arena);
+    struct auth_call *c = auth_call_new_from_cli_args(o, arena);
     struct pb_auth_user_delete_request m = { .name = c->name };
     pb_auth_user_delete_request_encode(&m, &c->request);
     return auth_call_send_and_print(c, "/etcdserverpb.Auth/UserDelete", "the user is deleted");
@@ -145,7 +145,7 @@ static int user_delete(const struct options *o, struct arena *arena)
 
 static int user_get(const struct options *o, struct arena *arena)
 {
-    struct auth_call *c = auth_call_begin(o, arena);
+    struct auth_call *c = auth_call_new_from_cli_args(o, arena);
     struct pb_auth_user_get_request m = { .name = c->name };
     struct pb_auth_user_get_response r;
     pb_auth_user_get_request_encode(&m, &c->request);
@@ -160,7 +160,7 @@ static int user_get(const struct options *o, struct arena *arena)
 
 static int user_list(const struct options *o, struct arena *arena)
 {
-    struct auth_call *c = auth_call_begin(o, arena);
+    struct auth_call *c = auth_call_new_from_cli_args(o, arena);
     struct pb_auth_user_list_response r;
     int status = auth_call_send(c, "/etcdserverpb.Auth/UserList");
     if (status != EXIT_DONE)
@@ -173,7 +173,7 @@ static int user_list(const struct options *o, struct arena *arena)
 
 static int user_grant(const struct options *o, struct arena *arena)
 {
-    struct auth_call *c = auth_call_begin(o, arena);
+    struct auth_call *c = auth_call_new_from_cli_args(o, arena);
     struct pb_auth_user_grant_role_request m = { .user = c->name, .role = c->second };
     pb_auth_user_grant_role_request_encode(&m, &c->request);
     return auth_call_send_and_print(c, "/etcdserverpb.Auth/UserGrantRole", "the user has the role");
@@ -181,7 +181,7 @@ static int user_grant(const struct options *o, struct arena *arena)
 
 static int user_revoke(const struct options *o, struct arena *arena)
 {
-    struct auth_call *c = auth_call_begin(o, arena);
+    struct auth_call *c = auth_call_new_from_cli_args(o, arena);
     struct pb_auth_user_revoke_role_request m = { .name = c->name, .role = c->second };
     pb_auth_user_revoke_role_request_encode(&m, &c->request);
     return auth_call_send_and_print(c, "/etcdserverpb.Auth/UserRevokeRole",

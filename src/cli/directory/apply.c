@@ -143,7 +143,7 @@ static void warn_of_local_overrides(const struct directory_command *r, const str
         }
         json_array_append_new(changes, change);
     }
-    cli_warn_of_local_overrides(&r->options, changes, NULL, false);
+    cli_warn_of_flag_overrides_in_changes(&r->options, changes, NULL, false);
     json_decref(changes);
 }
 
@@ -567,7 +567,7 @@ static void advise(struct directory_command *r)
         cli_error(EXIT_REFUSED, "apply it without --rollout; if a guard requires one, add --now");
     if (!rollout && !span_is(r->error_code, "guard_approvals"))
         return;
-    const char *obstacle = directory_explain_draft_error_with_hint(r, rollout);
+    const char *obstacle = directory_explain_why_plan_cannot_be_draft(r, rollout);
     if (obstacle)
         cli_error(EXIT_REFUSED, "this needs a %s, but %s", rollout ? "rollout" : "draft", obstacle);
     else if (!rollout && option_flag(&r->options, "rollout"))

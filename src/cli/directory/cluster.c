@@ -570,20 +570,20 @@ static int request_version(struct directory_command *r, const struct object *x, 
 
 /* Fetches the object's version over REST, for use as a write's precondition. The key version from
  * etcd's API would not work, because it starts again at 1 if the key is deleted and recreated. */
-int directory_fetch_object_version(struct directory_command *r, struct object *x)
+int directory_fetch_object_version(struct directory_command *r, struct object *object)
 {
     struct object now;
     int64_t version;
-    if (!x->kind->versioned || x->version || !x->value.len)
+    if (!object->kind->versioned || object->version || !object->value.len)
         return EXIT_DONE;
-    int status = request_version(r, x, &version);
+    int status = request_version(r, object, &version);
     if (status == EXIT_DONE)
-        status = directory_fetch_object(r, x->kind, x->name, &now);
+        status = directory_fetch_object(r, object->kind, object->name, &now);
     if (status != EXIT_DONE)
         return status;
-    if (!version || now.revision != x->revision)
+    if (!version || now.revision != object->revision)
         return cli_error(EXIT_REFUSED, "%s has changed since it was read; try again",
-                         directory_object_label(x->kind, x->name, &r->scratch));
-    x->version = version;
+                         directory_object_label(object->kind, object->name, &r->scratch));
+    object->version = version;
     return EXIT_DONE;
 }

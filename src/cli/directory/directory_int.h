@@ -212,12 +212,12 @@ struct directory_command {
 void directory_init_command_state(struct directory_command *r, const struct options *o,
                                   struct arena *arena);
 void directory_free_command_state(struct directory_command *r);
-void directory_objects_add(struct directory_objects *list, struct object x);
+void directory_objects_add(struct directory_objects *list, struct object object);
 void directory_objects_sort(struct directory_objects *list);
 int directory_object_compare(const struct object *a, const struct object *b);
 struct object *directory_objects_find(const struct directory_objects *list,
                                       const struct object_kind *kind, struct span name);
-void directory_add_managed_scope(struct directory_command *r, struct object_selector s);
+void directory_add_managed_name_or_prefix(struct directory_command *r, struct object_selector s);
 void directory_dedup_managed_scopes(struct directory_command *r);
 bool directory_manages_object(const struct directory_command *r, const struct object_kind *kind,
                               struct span name);
@@ -264,7 +264,7 @@ struct span directory_normalize_role(const struct jdoc *value, struct arena *are
 int directory_load(struct directory_command *r, const char *path);
 /* True for hidden files and documentation, which a directory may contain. */
 bool directory_is_ignored_file(const char *file_name);
-void directory_report_error(struct directory_command *r, const struct object *x,
+void directory_report_error(struct directory_command *r, const struct object *object,
                             struct directory_error error);
 /* Copies the message into r->warnings. */
 void directory_warn(struct directory_command *r, const char *message);
@@ -311,16 +311,16 @@ int directory_fetch_object(struct directory_command *r, const struct object_kind
 const struct object *directory_fetch_object_cached(struct directory_command *r,
                                                    const struct object_kind *kind,
                                                    struct span name);
-/* Sets x->version, or fails if the object has changed since it was read. Like
+/* Sets object->version, or fails if the object has changed since it was read. Like
  * directory_send_request, it does not print a refusal for lack of permission. */
-int directory_fetch_object_version(struct directory_command *r, struct object *x);
+int directory_fetch_object_version(struct directory_command *r, struct object *object);
 
 /* ---- model.c ---- */
 
 struct kv_put;
 extern const struct config_callbacks directory_resolver;
 /* Fills in a config as the server stores it. The key is set even if the value is invalid. */
-bool directory_encode_config(const struct object *x, struct arena *arena, struct kv_put *out);
+bool directory_encode_config(const struct object *object, struct arena *arena, struct kv_put *out);
 /* Validates the changed objects and what they affect. */
 void directory_validate_changes(struct directory_command *r);
 
@@ -332,13 +332,13 @@ struct directory_error directory_find_schema_violation(struct object *schema,
                                                        struct arena *arena);
 /* True if the first len bytes of a config's key can name one of its schemas: the whole key, a
  * prefix that ends in a slash, or the empty name. */
-bool directory_key_prefix_is_schema_name(struct span key, size_t len);
+bool directory_key_prefix_can_name_schema(struct span key, size_t prefix_len);
 void directory_fetch_schemas(struct directory_command *r); /* fills r->schemas */
 /* Returns a bit mask with one bit for each schema that the config violates. `after_apply` selects
  * the schemas as they will be after the apply, instead of the current ones. */
-uint32_t directory_find_violated_schemas(struct directory_command *r, struct span key,
-                                         const struct kv_put *config, bool after_apply,
-                                         struct arena *arena);
+uint32_t directory_get_violated_schemas_bitmask(struct directory_command *r, struct span key,
+                                                const struct kv_put *config, bool after_apply,
+                                                struct arena *arena);
 /* Warns if undoing a failed apply would have to restore an old value that a schema rejects. */
 void directory_warn_if_rollback_violates_schema(struct directory_command *r);
 /* Warns about stored configs that violate a new schema and that the apply does not change.
@@ -380,7 +380,7 @@ size_t directory_find_step_split_point(struct plan_step step);
  * split. */
 bool directory_plan_step_may_be_too_large(const struct directory_command *r, struct plan_step step);
 /* Splits step i in two, unless all its changes must share a transaction. May send requests. */
-void directory_split_plan_step_in_two(struct directory_command *r, size_t i);
+void directory_split_plan_step_in_two(struct directory_command *r, size_t step_index);
 
 /* ---- parents.c ---- */
 
@@ -419,7 +419,8 @@ const char *directory_validate_plan_as_draft(struct directory_command *r, bool a
 /* Call this after a guard has demanded a draft or a rollout. If the changes cannot form one,
  * returns the reason and what the user can do instead; otherwise returns NULL. For a rollout, it
  * sends a dry run to the server. */
-const char *directory_explain_draft_error_with_hint(struct directory_command *r, bool as_rollout);
+const char *directory_explain_why_plan_cannot_be_draft(struct directory_command *r,
+                                                       bool as_rollout);
 /* If the step exceeded a quota, prints what the step writes, because the server's error does not
  * include that. */
 void directory_explain_quota_error(struct directory_command *r, struct plan_step step);
@@ -433,7 +434,7 @@ struct span directory_hash_objects(const struct directory_objects *list, struct 
 
 /* ---- print.c ---- */
 
-const char *directory_describe_active_rollout(const struct object_in_rollout *x,
+const char *directory_describe_active_rollout(const struct object_in_rollout *object,
                                               struct arena *arena);
 void directory_print_plan_text(struct directory_command *r, bool valid);
 void directory_print_plan_markdown(struct directory_command *r, bool valid);

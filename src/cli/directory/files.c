@@ -52,18 +52,19 @@ static void refuse_path(struct directory_command *r, const char *path, const cha
         cli_error(EXIT_USAGE, "%s: %s", path, message);
 }
 
-void directory_report_error(struct directory_command *r, const struct object *x,
+void directory_report_error(struct directory_command *r, const struct object *object,
                             struct directory_error error)
 {
     const char *end = error.message[0] == '/' ? strstr(error.message, ": ") : NULL;
     if (end && !error.pointer.len) /* Some parsers put the JSON pointer in front of the message. */
         error = (struct directory_error){ end + 2,
                                           span_of(error.message, (size_t)(end - error.message)) };
-    const char *message = arena_format(
-        &r->scratch, "%s: %.*s%s%s", directory_object_label(x->kind, x->name, &r->scratch),
-        SPAN_ARG(error.pointer), error.pointer.len ? ": " : "", error.message);
-    if (x->file)
-        report_at(r, x->file, x->node, error.pointer, message);
+    const char *message =
+        arena_format(&r->scratch, "%s: %.*s%s%s",
+                     directory_object_label(object->kind, object->name, &r->scratch),
+                     SPAN_ARG(error.pointer), error.pointer.len ? ": " : "", error.message);
+    if (object->file)
+        report_at(r, object->file, object->node, error.pointer, message);
     else
         refuse_path(r, "the changes break an object outside the directory", message);
 }
@@ -104,7 +105,7 @@ static void read_owned(struct loader *l, const struct object_kind *kind, const s
     else if (s.name.len && memchr(s.name.data, '*', s.name.len))
         refuse(l, entry, "can have a * only at its end; list each prefix");
     else
-        directory_add_managed_scope(l->run, s);
+        directory_add_managed_name_or_prefix(l->run, s);
 }
 
 static void read_owns(struct loader *l, const struct jdoc *owns)

@@ -87,13 +87,13 @@ static void check_environment(struct model *m, const struct object *x)
 
 /* ---- references ---- */
 
-bool directory_encode_config(const struct object *x, struct arena *arena, struct kv_put *out)
+bool directory_encode_config(const struct object *object, struct arena *arena, struct kv_put *out)
 {
     const char *type, *field, *detail;
     const struct jdoc *value =
-        directory_parse_json(directory_split_config_value_and_type(x->value, &type), arena);
+        directory_parse_json(directory_split_config_value_and_type(object->value, &type), arena);
     const struct jdoc name = { .type = JDOC_STRING, .text = span_text(type ? type : "") };
-    *out = (struct kv_put){ .key = ARENA_JOIN(arena, SPAN(DIRECTORY_CONFIG_KEYS), x->name) };
+    *out = (struct kv_put){ .key = ARENA_JOIN(arena, SPAN(DIRECTORY_CONFIG_KEYS), object->name) };
     return value && config_value_from_json(value, type ? &name : NULL, arena, &out->value,
                                            &out->type, &field, &detail);
 }
@@ -185,7 +185,7 @@ static bool resolve_config(struct model *m, struct span environment, struct kv_p
 static void check_schemas(struct model *m, struct span key, const struct kv_put *resolved)
 {
     for (size_t len = 0; len <= key.len; len++) {
-        if (!directory_key_prefix_is_schema_name(key, len))
+        if (!directory_key_prefix_can_name_schema(key, len))
             continue;
         struct span name = span_of(key.data, len);
         struct object *schema = directory_objects_find(m->objects, KIND(SCHEMA), name);

@@ -41,9 +41,9 @@ void directory_free_command_state(struct directory_command *r)
 
 /* ---- lists ---- */
 
-void directory_objects_add(struct directory_objects *list, struct object x)
+void directory_objects_add(struct directory_objects *list, struct object object)
 {
-    VEC_PUSH(list, &cli_heap, x);
+    VEC_PUSH(list, &cli_heap, object);
 }
 
 int directory_object_compare(const struct object *a, const struct object *b)
@@ -88,7 +88,7 @@ struct object *directory_objects_find(const struct directory_objects *list,
 
 /* ---- ownership ---- */
 
-void directory_add_managed_scope(struct directory_command *r, struct object_selector s)
+void directory_add_managed_name_or_prefix(struct directory_command *r, struct object_selector s)
 {
     directory_objects_add(s.is_prefix ? &r->owned_prefixes : &r->owned_names,
                           (struct object){ .kind = s.kind, .name = s.name });

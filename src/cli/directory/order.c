@@ -346,9 +346,9 @@ bool directory_plan_step_may_be_too_large(const struct directory_command *r, str
     return too_large && !r->keeps_steps && directory_find_step_split_point(step);
 }
 
-void directory_split_plan_step_in_two(struct directory_command *r, size_t i)
+void directory_split_plan_step_in_two(struct directory_command *r, size_t step_index)
 {
-    struct plan_step step = r->steps.items[i];
+    struct plan_step step = r->steps.items[step_index];
     if (r->steps.n == 1 && !step.changes[0]->ordered) {
         directory_fetch_schemas(r);
         directory_warn_if_rollback_violates_schema(r);
@@ -361,7 +361,8 @@ void directory_split_plan_step_in_two(struct directory_command *r, size_t i)
     if (!cut)
         return;
     VEC_PUSH(&r->steps, &cli_heap, step);
-    memmove(r->steps.items + i + 1, r->steps.items + i, (r->steps.n - 1 - i) * sizeof(step));
-    r->steps.items[i].n = cut;
-    r->steps.items[i + 1] = (struct plan_step){ step.changes + cut, step.n - cut };
+    memmove(r->steps.items + step_index + 1, r->steps.items + step_index,
+            (r->steps.n - 1 - step_index) * sizeof(step));
+    r->steps.items[step_index].n = cut;
+    r->steps.items[step_index + 1] = (struct plan_step){ step.changes + cut, step.n - cut };
 }

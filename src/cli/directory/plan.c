@@ -580,7 +580,7 @@ const char *directory_validate_plan_as_draft(struct directory_command *r, bool a
                         r->changes.n, proposal);
 }
 
-const char *directory_explain_draft_error_with_hint(struct directory_command *r, bool as_rollout)
+const char *directory_explain_why_plan_cannot_be_draft(struct directory_command *r, bool as_rollout)
 {
     const char *obstacle = directory_validate_plan_as_draft(r, as_rollout);
     const struct jdoc *answer;
@@ -632,7 +632,7 @@ static int advise(struct directory_command *r)
         (r->steps.n == 1 && dry_run(&plain, r->steps.items[0], "", &answer) == EXIT_DONE))
         return EXIT_DONE;
     const char *demand = draft ? "A guard asks for approvals" : "A guard requires a rollout";
-    const char *obstacle = directory_explain_draft_error_with_hint(r, !draft);
+    const char *obstacle = directory_explain_why_plan_cannot_be_draft(r, !draft);
     if (draft && obstacle && lacks_approvals(r))
         return cli_error(EXIT_REFUSED, "a guard asks for approvals, but %s", obstacle);
     r->advice = obstacle ? arena_format(r->arena, "%s, but %s", demand, obstacle)

@@ -123,16 +123,16 @@ static struct totals count(const struct directory_command *r)
     return t;
 }
 
-const char *directory_describe_active_rollout(const struct object_in_rollout *x,
+const char *directory_describe_active_rollout(const struct object_in_rollout *object,
                                               struct arena *arena)
 {
-    const char *text = arena_format(arena, "%lld is changing %s", (long long)x->rollout,
-                                    directory_object_label(x->kind, x->name, arena));
-    return x->unplanned ? arena_format(arena,
-                                       "%s, but the directory does not; make the same change "
-                                       "there, or run confman rollout abort %lld",
-                                       text, (long long)x->rollout)
-                        : text;
+    const char *text = arena_format(arena, "%lld is changing %s", (long long)object->rollout,
+                                    directory_object_label(object->kind, object->name, arena));
+    return object->unplanned ? arena_format(arena,
+                                            "%s, but the directory does not; make the same change "
+                                            "there, or run confman rollout abort %lld",
+                                            text, (long long)object->rollout)
+                             : text;
 }
 
 /* Writes the plan's summary, one sentence per line. Each line begins with `start`. */

@@ -26,9 +26,9 @@ struct directory_error directory_find_schema_violation(struct object *schema,
                                      first.pointer };
 }
 
-bool directory_key_prefix_is_schema_name(struct span key, size_t len)
+bool directory_key_prefix_can_name_schema(struct span key, size_t prefix_len)
 {
-    return !len || len == key.len || key.data[len - 1] == '/';
+    return !prefix_len || prefix_len == key.len || key.data[prefix_len - 1] == '/';
 }
 
 void directory_fetch_schemas(struct directory_command *r)
@@ -41,13 +41,13 @@ void directory_fetch_schemas(struct directory_command *r)
     directory_objects_sort(&r->schemas);
 }
 
-uint32_t directory_find_violated_schemas(struct directory_command *r, struct span key,
-                                         const struct kv_put *config, bool after_apply,
-                                         struct arena *arena)
+uint32_t directory_get_violated_schemas_bitmask(struct directory_command *r, struct span key,
+                                                const struct kv_put *config, bool after_apply,
+                                                struct arena *arena)
 {
     uint32_t all = 0, bit = 1;
     for (size_t len = 0; len <= key.len; len++) {
-        if (!directory_key_prefix_is_schema_name(key, len))
+        if (!directory_key_prefix_can_name_schema(key, len))
             continue;
         struct span name = span_of(key.data, len);
         struct object *schema =
@@ -72,7 +72,7 @@ static bool can_restore(struct directory_command *r, const struct object *x)
     arena_reset(&r->scratch);
     return !directory_encode_config(x, &r->scratch, &config) ||
            resolve_has_references(config.value) ||
-           !directory_find_violated_schemas(r, key, &config, false, &r->scratch);
+           !directory_get_violated_schemas_bitmask(r, key, &config, false, &r->scratch);
 }
 
 void directory_warn_if_rollback_violates_schema(struct directory_command *r)

@@ -182,7 +182,7 @@ static uint64_t evaluate_config(struct plan_simulation *s, const struct value *v
     if (e != ERR_OK)
         return e == ERR_CYCLE ? FAULT_CYCLE : FAULT_REFERENCE;
     return FAULT_SCHEMA *
-           (uint64_t)directory_find_violated_schemas(s->run, v->key, &c, true, &s->scratch);
+           (uint64_t)directory_get_violated_schemas_bitmask(s->run, v->key, &c, true, &s->scratch);
 }
 
 /* ---- flags and shared rules ---- */
@@ -319,7 +319,7 @@ static bool may_be_invalid(struct plan_simulation *s, const struct object *x, st
         return contains(x->value, "$ref") || contains(x->value, "prerequisites");
     return resolve_has_references(x->value) ||
            (!x->file && directory_encode_config(x, &s->scratch, &config) &&
-            directory_find_violated_schemas(s->run, key, &config, true, &s->scratch));
+            directory_get_violated_schemas_bitmask(s->run, key, &config, true, &s->scratch));
 }
 
 static void add_values(struct plan_simulation *s, const struct object *x)

@@ -112,7 +112,7 @@ void import_collector_add_jdoc(struct import_collector *h, struct span environme
 {
     struct buf b;
     buf_open(&b, &cli_heap);
-    bool wrapped = export_json_value_needs_escaping(value);
+    bool wrapped = export_json_value_looks_like_binary(value);
     buf_text(&b, wrapped ? "{\"$json\":" : "");
     write_value(value, &b);
     buf_text(&b, wrapped ? "}" : "");

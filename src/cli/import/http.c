@@ -160,7 +160,7 @@ static bool reads_everything(const struct jdoc *holder)
 
 /* Checks the token's policies, because Consul silently omits what a token may not read. If ACLs are
  * off, Consul answers this request with 401. */
-const char *import_get_consul_token_warning(struct import_collector *h)
+const char *import_warning_if_consul_token_hides_data(struct import_collector *h)
 {
     struct http_source s = consul_source(h);
     const struct jdoc *token = try_request(&s, "/v1/acl/token/self");
@@ -198,7 +198,7 @@ const char *import_validate_consul_key(struct span key)
 void import_read_consul(struct import_collector *h)
 {
     struct http_source s = consul_source(h);
-    const char *warning = h->quiet ? NULL : import_get_consul_token_warning(h);
+    const char *warning = h->quiet ? NULL : import_warning_if_consul_token_hides_data(h);
     if (warning)
         cli_error(EXIT_DONE, "warning: %s", warning);
     const struct jdoc *all =

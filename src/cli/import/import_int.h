@@ -71,6 +71,6 @@ const struct jdoc *import_try_get_from_consul(struct import_collector *h, const 
  * place of invalid UTF-8, so the key's real name is unknown. */
 const char *import_validate_consul_key(struct span key);
 /* Returns a warning if Consul may hide data from the token, or else NULL. */
-const char *import_get_consul_token_warning(struct import_collector *h);
+const char *import_warning_if_consul_token_hides_data(struct import_collector *h);
 /* Runs `confman import consul URL --to ADDRESS`. */
 int import_migrate_from_consul(struct import_collector *source);

@@ -50,7 +50,7 @@ static bool import_hash(struct scan *s, struct span key)
     struct resp_item head = { 0 }, item;
     struct buf name;
     RESP_COMMAND(redis_get_send_buffer(s->redis), SPAN("HGETALL"), key);
-    bool good = redis_read_item(s->redis, &head);
+    bool good = redis_read_reply_item(s->redis, &head);
     if (head.type == RESP_ERROR && span_starts(head.text, SPAN("WRONGTYPE"))) {
         h->fault.why[0] = 0;
         return import_collector_set_error(
@@ -59,7 +59,8 @@ static bool import_hash(struct scan *s, struct span key)
     buf_open(&name, &cli_heap);
     buf_span(&name, key);
     buf_u8(&name, '/');
-    for (int64_t i = 0; good && i < head.n && (good = redis_read_item(s->redis, &item)); i++) {
+    for (int64_t i = 0; good && i < head.n && (good = redis_read_reply_item(s->redis, &item));
+         i++) {
         if (i % 2) {
             import_collector_add_text(h, SPAN_NONE, buf_all(&name), item.text);
             name.len = key.len + 1;

@@ -159,7 +159,8 @@ void ca_encode_region_record(const struct ca_region_record *r, struct buf *out);
  * NULL. */
 const struct ca_regional_issuer *ca_find_regional_issuer(const struct ca_region_record *r,
                                                          struct span shared_issuer);
-/* Adds a regional issuer. Call ca_prune_region_record first to guarantee a free slot. */
+/* Adds a regional issuer. Call ca_prune_obsolete_issuers_and_serials first to guarantee a free
+ * slot. */
 void ca_add_regional_issuer(struct ca_region_record *r, struct span shared_issuer,
                             const struct ca_signer *regional);
 /* Returns the regional issuer that signs now, or NULL if the shared issuer signs. */
@@ -186,13 +187,14 @@ struct ca_serial_list ca_list_revoked_serials(const struct ca_state *a,
                                               struct arena *arena);
 
 /* Removes obsolete entries from a region's CA record. A regional issuer is obsolete once the
- * all-region issuer that it belongs to is gone from `a`. A revoked serial is obsolete once the home
- * region has stored it in `a`. */
-void ca_prune_region_record(const struct ca_state *a, struct ca_region_record *regional);
-/* Updates this region's CA record from the shared CA state `a` and the other regions' records.
+ * all-region issuer that it belongs to is gone from `ca`. A revoked serial is obsolete once the
+ * home region has stored it in `ca`. */
+void ca_prune_obsolete_issuers_and_serials(const struct ca_state *ca,
+                                           struct ca_region_record *regional);
+/* Updates this region's CA record from the shared CA state `ca` and the other regions' records.
  * Returns true if the only thing that the current rotation step may still need from this region is
  * delivery to its sidecars. */
-bool ca_sync_local_region_record(const struct ca_state *a, struct ca_region_records *regions,
+bool ca_update_own_region_record(const struct ca_state *ca, struct ca_region_records *regions,
                                  int64_t now_s);
 /* True if a rotation is waiting for this region. */
 bool ca_rotation_is_waiting_for_region(const struct ca_state *a, const struct ca_region_record *r);

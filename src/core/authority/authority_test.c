@@ -65,7 +65,7 @@ static void give_issuer(struct ca_region_record *r, struct span shared, const ch
 static void update_other_region(const struct ca_state *a, int64_t now_s)
 {
     struct ca_region_record swapped[2] = { two[1], two[0] };
-    ca_sync_local_region_record(a, &(struct ca_region_records){ swapped, 2 }, now_s);
+    ca_update_own_region_record(a, &(struct ca_region_records){ swapped, 2 }, now_s);
     two[1] = swapped[0];
 }
 
@@ -74,14 +74,14 @@ TEST(authority_region_signs_when_all_have_its_list)
     struct ca_state a = { .ttl_s = 100, .signers[0].issuer = SPAN("S") };
     memset(two, 0, sizeof(two));
     give_issuer(&two[0], SPAN("S"), "eu");
-    ca_sync_local_region_record(&a, &regions, 1000);
+    ca_update_own_region_record(&a, &regions, 1000);
     EXPECT(two[0].version == 1000 && !ca_active_regional_issuer(&a, &regions, 5000));
     update_other_region(&a, 5000);
-    ca_sync_local_region_record(&a, &regions, 5000);
+    ca_update_own_region_record(&a, &regions, 5000);
     EXPECT(two[0].version == 1000 && !ca_active_regional_issuer(&a, &regions, 5099));
     EXPECT(ca_active_regional_issuer(&a, &regions, 5100) == two[0].issuers);
     give_issuer(&two[1], SPAN("S"), "us");
-    ca_sync_local_region_record(&a, &regions, 900); /* the clock was set back */
+    ca_update_own_region_record(&a, &regions, 900); /* the clock was set back */
     EXPECT(two[0].version == 1001);
     two[1] = (struct ca_region_record){ 0 }; /* a new region that knows no issuer yet */
     EXPECT(!ca_active_regional_issuer(&a, &regions, 5100));
@@ -106,7 +106,7 @@ TEST(authority_region_issuers_go_with_the_shared_one)
         ca_add_regional_issuers_to_trust_bundle(&a, &regions, &arena, &trust);
         EXPECT(span_is(trust.issuers, "cT") && span_is(trust.revocations, "c"));
         EXPECT(span_is(trust.renewers, forced ? "cT" : "cTSab"));
-        ca_prune_region_record(&a, &two[1]);
+        ca_prune_obsolete_issuers_and_serials(&a, &two[1]);
         EXPECT(two[1].n_issuers == (forced ? 1 : 2));
     }
     arena_close(&arena);
@@ -122,6 +122,7 @@ TEST(authority_region_bounds_revocations)
         EXPECT(ca_revoke_serial_in_region(&r, span_of(&numbers[i], sizeof(*numbers))));
     }
     EXPECT(ca_revoke_serial_in_region(&r, taken) && !ca_revoke_serial_in_region(&r, SPAN("more")));
-    ca_prune_region_record(&(struct ca_state){ .revoked = &taken, .n_revoked = 1 }, &r);
+    ca_prune_obsolete_issuers_and_serials(&(struct ca_state){ .revoked = &taken, .n_revoked = 1 },
+                                          &r);
     EXPECT(ca_revoke_serial_in_region(&r, SPAN("more")));
 }

@@ -177,11 +177,11 @@ struct ca_serial_list ca_list_revoked_serials(const struct ca_state *a,
 
 /* ---- periodic updates by a region's leader ---- */
 
-void ca_prune_region_record(const struct ca_state *a, struct ca_region_record *own)
+void ca_prune_obsolete_issuers_and_serials(const struct ca_state *ca, struct ca_region_record *own)
 {
     const struct span shared[AUTHORITY_ISSUERS_MAX] = {
-        a->signers[0].issuer, a->step == AUTHORITY_STEADY ? SPAN_NONE : a->signers[1].issuer,
-        a->retired
+        ca->signers[0].issuer, ca->step == AUTHORITY_STEADY ? SPAN_NONE : ca->signers[1].issuer,
+        ca->retired
     };
     const struct ca_region_record before = *own;
     own->n_issuers = own->n_revoked = 0;
@@ -191,7 +191,7 @@ void ca_prune_region_record(const struct ca_state *a, struct ca_region_record *o
             own->issuers[own->n_issuers++] = *one;
     }
     for (size_t i = 0; i < before.n_revoked; i++)
-        if (!ca_is_serial_revoked(a, before.revoked[i]))
+        if (!ca_is_serial_revoked(ca, before.revoked[i]))
             own->revoked[own->n_revoked++] = before.revoked[i];
 }
 
@@ -216,22 +216,22 @@ static void note_issuers(const struct ca_state *a, struct ca_region_records *all
     own->lists_mark = mark;
 }
 
-bool ca_sync_local_region_record(const struct ca_state *a, struct ca_region_records *regions,
+bool ca_update_own_region_record(const struct ca_state *ca, struct ca_region_records *regions,
                                  int64_t now_s)
 {
     struct ca_region_record *own = regions->items;
     CHECK(regions->n > 0);
-    note_issuers(a, regions, now_s);
-    if (own->epoch != a->epoch)
-        own->epoch_until_s = now_s + a->ttl_s;
-    own->epoch = a->epoch;
+    note_issuers(ca, regions, now_s);
+    if (own->epoch != ca->epoch)
+        own->epoch_until_s = now_s + ca->ttl_s;
+    own->epoch = ca->epoch;
     int64_t until_s = own->epoch_until_s;
     for (struct ca_regional_issuer *i = own->issuers; i < own->issuers + own->n_issuers; i++) {
         if (!i->from_s && others_know(regions, i))
-            i->from_s = now_s + a->ttl_s;
+            i->from_s = now_s + ca->ttl_s;
         until_s = i->from_s > until_s ? i->from_s : until_s;
     }
-    return own->done_epoch != a->epoch && now_s >= until_s;
+    return own->done_epoch != ca->epoch && now_s >= until_s;
 }
 
 bool ca_rotation_is_waiting_for_region(const struct ca_state *a, const struct ca_region_record *r)

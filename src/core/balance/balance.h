@@ -38,7 +38,8 @@ enum {
 struct balance_target {
     /* The next four fields are updated by any thread that sends a call to this target. */
     _Atomic int32_t calls;     /* number of calls in flight to this target */
-    _Atomic uint32_t failures; /* consecutive failures; evaluated by balance_update_ejections */
+    /* consecutive failures; evaluated by balance_eject_and_restore_targets */
+    _Atomic uint32_t failures;
     _Atomic uint32_t mean_us;  /* mean latency; 0 if unknown */
     _Atomic uint32_t heard_ms; /* time of the last response; wraps around */
     /* Written by the thread that builds tables. */
@@ -58,11 +59,11 @@ struct balance_ejection {
 };
 
 /* Ejects failing targets and restores those whose ejection has ended. Returns true if any target
- * changed state, so that a new table is needed. Sets *next_ms to the time at which this function
- * must be called again. */
-bool balance_update_ejections(struct balance_target *const *targets, size_t n,
-                              const struct balance_ejection *rules, int64_t now_ms,
-                              int64_t *next_ms);
+ * changed state, so that a new table is needed. Sets *next_call_ms to the time at which this
+ * function must be called again. */
+bool balance_eject_and_restore_targets(struct balance_target *const *targets, size_t n,
+                                       const struct balance_ejection *rules, int64_t now_ms,
+                                       int64_t *next_call_ms);
 
 /* Decays the mean latency of idle targets, so that they are tried again. */
 void balance_decay_latencies(struct balance_target *const *targets, size_t n, int64_t now_ms);
@@ -92,7 +93,7 @@ struct balance_pick_args {
 };
 /* Returns NULL if the table has no targets. */
 struct balance_target *balance_pick_target(const struct balance_table *t,
-                                           const struct balance_pick_args *d);
+                                           const struct balance_pick_args *args);
 
 /* Records a response that took `us` microseconds. now_ms is any monotonic clock. If only_if_slower
  * is set, the sample counts only if it exceeds the mean, so that a target that fails quickly does

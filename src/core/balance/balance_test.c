@@ -231,21 +231,25 @@ TEST(balance_ejects)
     int64_t next_ms;
     setup(3);
     fail(&targets[1], 4);
-    EXPECT(!balance_update_ejections(all, 3, &usual, 1000, &next_ms) && next_ms == INT64_MAX);
+    EXPECT(!balance_eject_and_restore_targets(all, 3, &usual, 1000, &next_ms) &&
+           next_ms == INT64_MAX);
     fail(&targets[1], 1);
-    EXPECT(balance_update_ejections(all, 3, &usual, 1000, &next_ms) && next_ms == 31000);
+    EXPECT(balance_eject_and_restore_targets(all, 3, &usual, 1000, &next_ms) && next_ms == 31000);
     EXPECT(targets[1].out);
     fail(&targets[0], 9); /* ejecting two of three would exceed the limit */
-    EXPECT(!balance_update_ejections(all, 3, &usual, 2000, &next_ms) && !targets[0].out &&
+    EXPECT(!balance_eject_and_restore_targets(all, 3, &usual, 2000, &next_ms) && !targets[0].out &&
            !targets[0].failures);
-    EXPECT(balance_update_ejections(all, 3, &usual, 31000, &next_ms) && !targets[1].out);
+    EXPECT(balance_eject_and_restore_targets(all, 3, &usual, 31000, &next_ms) && !targets[1].out);
     fail(&targets[1], 5); /* the second ejection lasts twice as long */
-    EXPECT(balance_update_ejections(all, 3, &usual, 32000, &next_ms) && next_ms == 32000 + 60000);
-    EXPECT(balance_update_ejections(all, 3, &usual, 92000, &next_ms));
+    EXPECT(balance_eject_and_restore_targets(all, 3, &usual, 32000, &next_ms) &&
+           next_ms == 32000 + 60000);
+    EXPECT(balance_eject_and_restore_targets(all, 3, &usual, 92000, &next_ms));
     fail(&targets[1], 5); /* after 20 s without ejection */
-    EXPECT(balance_update_ejections(all, 3, &usual, 112000, &next_ms) && next_ms == 112000 + 30000);
+    EXPECT(balance_eject_and_restore_targets(all, 3, &usual, 112000, &next_ms) &&
+           next_ms == 112000 + 30000);
     /* An ejected target is restored if it is the only one. */
-    EXPECT(balance_update_ejections(&all[1], 1, &usual, 113000, &next_ms) && !targets[1].out);
+    EXPECT(balance_eject_and_restore_targets(&all[1], 1, &usual, 113000, &next_ms) &&
+           !targets[1].out);
     fail(&targets[1], 50);
-    EXPECT(!balance_update_ejections(&all[1], 1, &usual, 113000, &next_ms));
+    EXPECT(!balance_eject_and_restore_targets(&all[1], 1, &usual, 113000, &next_ms));
 }

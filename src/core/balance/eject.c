@@ -24,13 +24,13 @@ static void restore_target(struct balance_target *t, int64_t now_ms)
     t->failures = 0;
 }
 
-bool balance_update_ejections(struct balance_target *const *targets, size_t n,
-                              const struct balance_ejection *rules, int64_t now_ms,
-                              int64_t *next_ms)
+bool balance_eject_and_restore_targets(struct balance_target *const *targets, size_t n,
+                                       const struct balance_ejection *rules, int64_t now_ms,
+                                       int64_t *next_call_ms)
 {
     size_t out = 0, most = n * rules->percent / 100;
     bool changed = false;
-    *next_ms = INT64_MAX;
+    *next_call_ms = INT64_MAX;
     for (size_t i = 0; i < n; i++) {
         if (targets[i]->out && targets[i]->turn_ms <= now_ms) {
             restore_target(targets[i], now_ms);
@@ -60,7 +60,7 @@ bool balance_update_ejections(struct balance_target *const *targets, size_t n,
             changed = changed || may;
         }
         if (t->out)
-            *next_ms = min64(*next_ms, t->turn_ms);
+            *next_call_ms = min64(*next_call_ms, t->turn_ms);
     }
     return changed;
 }

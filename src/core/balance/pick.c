@@ -100,14 +100,14 @@ static const struct balance_table *pick_child_table(const struct balance_table *
 }
 
 struct balance_target *balance_pick_target(const struct balance_table *t,
-                                           const struct balance_pick_args *d)
+                                           const struct balance_pick_args *args)
 {
     if (t->parts)
-        t = pick_child_table(t, d);
+        t = pick_child_table(t, args);
     if (!t->n)
         return NULL;
-    uint32_t slot = t->way == BALANCE_HASH    ? pick_on_ring(t, d)
-                    : t->way == BALANCE_ROUND ? pick_round_robin(t, d)
-                                              : pick_best_of_two(t, d);
+    uint32_t slot = t->way == BALANCE_HASH    ? pick_on_ring(t, args)
+                    : t->way == BALANCE_ROUND ? pick_round_robin(t, args)
+                                              : pick_best_of_two(t, args);
     return t->slots[slot].target;
 }

@@ -199,7 +199,7 @@ void catalog_instance_remove(struct catalog *c, struct catalog_instance *i)
     catalog_set_instance_address(c, i, &(struct catalog_address){ .host = CATALOG_HOST_NAME });
     if (i->service) {
         struct catalog_service *s = i->service;
-        if (!i->hidden && !catalog_neighbor_has_same_tags(i))
+        if (!i->hidden && !catalog_adjacent_instance_has_same_tags(i))
             catalog_invalidate_service_list_hash(c, s);
         catalog_list_remove(&s->by_id, c->alloc, i, catalog_compare_by_id_and_agent);
         catalog_list_remove(i->hidden ? &s->hidden : &s->instances, c->alloc, i,
@@ -249,7 +249,7 @@ static bool index_record(struct catalog *c, struct catalog_instance *i,
     }
     if (i->maintenance && catalog_decode_maintenance(kv_value(i->maintenance), &c->spare, NULL))
         i->own = CATALOG_MAINTENANCE;
-    i->earliest_expiry_ms = catalog_earliest_expiry_ms(i, r);
+    i->earliest_expiry_ms = catalog_instance_earliest_expiry_ms(i, r);
     return same_tags;
 }
 
@@ -312,7 +312,7 @@ static void set_instance(struct catalog *c, const struct catalog_key_parts *p,
     place_instance(c, i, s, fresh, h.hidden);
     /* Invalidate the service list hash only if it may change, because recomputing it visits all of
      * the service's instances. */
-    if (fresh ? h.hidden || !catalog_neighbor_has_same_tags(i)
+    if (fresh ? h.hidden || !catalog_adjacent_instance_has_same_tags(i)
               : !had_record || !same_tags || h.hidden != was_hidden)
         catalog_invalidate_service_list_hash(c, s);
     if (h.hidden || was_hidden)
@@ -461,7 +461,7 @@ void catalog_reindex_instance(struct catalog *c, const struct kv *kv,
     arena_reset(&c->spare);
 }
 
-void catalog_clear_invalidated_queries(struct catalog *c)
+void catalog_clear_blocking_queries_to_wake(struct catalog *c)
 {
     c->touched.n = 0;
     c->turn++;
@@ -493,7 +493,7 @@ void catalog_apply_kv_changes(struct catalog *c, const struct kv *kv,
 {
     struct span lists = SPAN(CATALOG_LISTS);
     struct catalog_key_parts p;
-    catalog_clear_invalidated_queries(c);
+    catalog_clear_blocking_queries_to_wake(c);
     for (size_t i = 0; i < n; i++) {
         struct span key = kv_key(changes[i].now);
         if (span_starts(key, lists))
@@ -511,8 +511,8 @@ void catalog_apply_kv_changes(struct catalog *c, const struct kv *kv,
     }
 }
 
-size_t catalog_get_invalidated_queries(const struct catalog *c,
-                                       const struct catalog_invalidated_query **out)
+size_t catalog_get_blocking_queries_to_wake(const struct catalog *c,
+                                            const struct catalog_invalidated_query **out)
 {
     *out = c->touched.items;
     return c->touched.n;
@@ -583,7 +583,7 @@ static void clear(struct catalog *c)
     map_close(&c->last_tombstones);
     map_open(&c->last_tombstones, c->alloc);
     catalog_tags_close(c);
-    catalog_free_secondary_index(c);
+    catalog_free_name_and_address_indexes(c);
     map_open(&c->named, c->alloc);
     map_open(&c->addressed, c->alloc);
     c->touched.n = 0;

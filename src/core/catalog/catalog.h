@@ -88,7 +88,7 @@ enum catalog_status_delay_reason {
     CATALOG_HELDS
 };
 const char *catalog_status_delay_reason_text(
-    enum catalog_status_delay_reason h); /* for example "unconfirmed" */
+    enum catalog_status_delay_reason reason); /* for example "unconfirmed" */
 
 struct catalog_check {
     struct span id, name, notes, type; /* type is "ttl" or a probe kind, such as "http" */
@@ -283,11 +283,11 @@ struct catalog_invalidated_query {
     bool nodes;   /* true if the namespace's nodes or lists of checks may have changed */
     bool missing; /* true if the response to a query for an unknown service may have changed */
 };
-size_t catalog_get_invalidated_queries(const struct catalog *c,
-                                       const struct catalog_invalidated_query **out);
-/* Clears the list of changed responses that catalog_get_invalidated_queries returns. Call it before
- * applying provisional (uncommitted) writes. */
-void catalog_clear_invalidated_queries(struct catalog *c);
+size_t catalog_get_blocking_queries_to_wake(const struct catalog *c,
+                                            const struct catalog_invalidated_query **out);
+/* Clears the list of changed responses that catalog_get_blocking_queries_to_wake returns. Call it
+ * before applying provisional (uncommitted) writes. */
+void catalog_clear_blocking_queries_to_wake(struct catalog *c);
 
 /* ---- queries; service and namespace names are unescaped and case-insensitive ---- */
 
@@ -326,10 +326,10 @@ struct catalog_iterator {
  * NULL at the end. */
 void catalog_iterate_services(const struct catalog *c, struct span ns,
                               struct catalog_iterator *out);
-const struct catalog_service *catalog_next_service(struct catalog_iterator *w);
+const struct catalog_service *catalog_next_service(struct catalog_iterator *iterator);
 /* Iterates over the agents that have an instance, or checks or maintenance of their own. */
 void catalog_iterate_agents(const struct catalog *c, struct span ns, struct catalog_iterator *out);
-const struct catalog_agent *catalog_next_agent(struct catalog_iterator *w);
+const struct catalog_agent *catalog_next_agent(struct catalog_iterator *iterator);
 
 const struct catalog_agent *catalog_find_agent(const struct catalog *c, struct span ns,
                                                struct span address);
@@ -465,7 +465,8 @@ void catalog_set_member_id(struct catalog *c, uint64_t member); /* sets this mem
 /* Returns the ID of the member that probes the instance; 0 means the leader. */
 uint64_t catalog_get_probing_member(const struct catalog *c, const struct catalog_instance *i);
 /* True if the latest assignment of probes moved the instance from another member to this member. */
-bool catalog_is_probe_newly_assigned(const struct catalog *c, const struct catalog_instance *i);
+bool catalog_probe_just_moved_to_this_member(const struct catalog *c,
+                                             const struct catalog_instance *i);
 /* Schedules an early probe for each check of a newly assigned instance that is failing or whose
  * last probe may have been missed. */
 void catalog_schedule_reassigned_probes(struct catalog *c, const struct catalog_instance *i);
@@ -496,8 +497,9 @@ bool catalog_should_store_check_output(const struct catalog *c, const struct cat
 
 /* Returns the member that must confirm a probe timeout reported by the member with ID
  * `first_prober`. Returns `first_prober` itself only if no other member runs probes. */
-uint64_t catalog_pick_second_prober(const struct catalog *c, const struct catalog_instance *i,
-                                    uint64_t first_prober);
+uint64_t catalog_pick_prober_to_confirm_timeout(const struct catalog *c,
+                                                const struct catalog_instance *i,
+                                                uint64_t first_prober);
 bool catalog_is_prober(const struct catalog *c, uint64_t member);
 
 /* A member's probe result for one check. When decoded, the spans point into the input. */
@@ -507,8 +509,8 @@ struct catalog_probe_report {
     int64_t revision; /* revision of the instance's registration */
     enum catalog_status status;
     struct span output;
-    /* The check's state (from catalog_pack_check_state) at the time of the probe. It is used to
-     * detect a result that is sent twice, so that the result counts only once. */
+    /* The check's state (from catalog_check_state_to_integer) at the time of the probe. It is used
+     * to detect a result that is sent twice, so that the result counts only once. */
     uint32_t seen;
     bool silent; /* the probe failed without any response */
     /* True if this probe only tested the port of an instance whose heartbeat is overdue. */
@@ -516,10 +518,10 @@ struct catalog_probe_report {
 };
 /* Packs the check's status, its enum catalog_status_delay_reason and its result counters into one
  * number, so that two states can be compared. */
-uint32_t catalog_pack_check_state(const struct catalog_check *c);
-void catalog_encode_probe_report(const struct catalog_probe_report *f, struct buf *out);
+uint32_t catalog_check_state_to_integer(const struct catalog_check *c);
+void catalog_encode_probe_report(const struct catalog_probe_report *report, struct buf *out);
 /* Decodes one result and advances *in. Returns false if the input is empty or malformed. */
-bool catalog_decode_probe_report(struct span *in, struct catalog_probe_report *f);
+bool catalog_decode_probe_report(struct span *in, struct catalog_probe_report *report);
 
 /* ---- protection against mass failure; see guard.c ---- */
 
@@ -531,12 +533,12 @@ void catalog_mass_failure_guard_tick(struct catalog_mass_failure_guard *g, int64
 /* True if this instance may be marked critical because one member's probe timed out, without a
  * second member's confirmation. Only a limited number of a service's instances may fail that way
  * (guard.c), and a true result uses up one of them. */
-bool catalog_mass_failure_guard_allow_failure(struct catalog_mass_failure_guard *g,
-                                              const struct catalog_instance *i, int64_t now_ms,
-                                              int64_t wall_ms);
+bool catalog_mass_failure_guard_take_permit(struct catalog_mass_failure_guard *g,
+                                            const struct catalog_instance *i, int64_t now_ms,
+                                            int64_t wall_ms);
 /* True if the recovery of this flapping instance may be delayed. At most half of a service's
  * instances are delayed at a time. */
-bool catalog_may_dampen_flapping_instance(const struct catalog_instance *i);
+bool catalog_may_delay_flapping_recovery(const struct catalog_instance *i);
 
 struct span catalog_format_member_id(uint64_t id,
                                      char out[CATALOG_MEMBER_TEXT]); /* in hexadecimal */
@@ -631,44 +633,45 @@ struct catalog_write_context {
  * Like all planning functions, returns ERR_BAD_REQUEST if the record exceeds CATALOG_RECORD_MAX or
  * CATALOG_CHECKS_MAX or is not valid UTF-8, and ERR_CHANGES if the transaction would be too
  * large. */
-enum err catalog_build_register_txn(const struct catalog_write_context *x, struct span id,
+enum err catalog_build_register_txn(const struct catalog_write_context *context, struct span id,
                                     const struct catalog_record *r, bool replace,
                                     struct txn *out) MUST_CHECK;
 /* Like catalog_build_register_txn, but r replaces the old record completely. Checks get the status
  * given in r, and a difference is recorded as a status change. Maintenance is kept. */
-enum err catalog_build_overwrite_instance_txn(const struct catalog_write_context *x, struct span id,
-                                              const struct catalog_record *r,
+enum err catalog_build_overwrite_instance_txn(const struct catalog_write_context *context,
+                                              struct span id, const struct catalog_record *r,
                                               struct txn *out) MUST_CHECK;
 /* Registers on behalf of another host, as Consul's catalog API does. Stores r, or keeps the current
  * record if r is NULL. Existing checks stay, and the given checks are added or replaced with their
  * given status. An empty id means the agent itself. */
-enum err catalog_build_register_external_txn(const struct catalog_write_context *x, struct span id,
-                                             const struct catalog_record *r,
+enum err catalog_build_register_external_txn(const struct catalog_write_context *context,
+                                             struct span id, const struct catalog_record *r,
                                              const struct catalog_check *checks, size_t n,
                                              struct txn *out) MUST_CHECK;
 /* Builds the transaction that deregisters an instance, or the host's own record if id is empty.
  * Returns ERR_INSTANCE_NOT_FOUND for an unknown id. */
-enum err catalog_build_deregister_txn(const struct catalog_write_context *x, struct span id,
+enum err catalog_build_deregister_txn(const struct catalog_write_context *context, struct span id,
                                       struct txn *out) MUST_CHECK;
 /* Builds the transaction that turns maintenance on or off for an instance, or for the whole host if
  * id is empty. Returns ERR_INSTANCE_NOT_FOUND for an unknown id. */
-enum err catalog_build_set_maintenance_txn(const struct catalog_write_context *x, struct span id,
-                                           bool on, struct span reason, struct txn *out) MUST_CHECK;
+enum err catalog_build_set_maintenance_txn(const struct catalog_write_context *context,
+                                           struct span id, bool on, struct span reason,
+                                           struct txn *out) MUST_CHECK;
 /* Adds a check to an instance, or to the host if id is empty. Replaces the definition of a check
  * with the same ID. Returns ERR_INSTANCE_NOT_FOUND for an unknown id. */
-enum err catalog_build_add_check_txn(const struct catalog_write_context *x, struct span id,
+enum err catalog_build_add_check_txn(const struct catalog_write_context *context, struct span id,
                                      const struct catalog_check *check, struct txn *out) MUST_CHECK;
 /* Builds the transaction that removes a check. Returns ERR_CHECK_NOT_FOUND for an unknown check. */
-enum err catalog_build_remove_check_txn(const struct catalog_write_context *x, struct span check,
-                                        struct txn *out) MUST_CHECK;
+enum err catalog_build_remove_check_txn(const struct catalog_write_context *context,
+                                        struct span check, struct txn *out) MUST_CHECK;
 /* Sets a check's status. The output is stored only if the status changes. If alive is set, the
  * update counts as a heartbeat and makes a hidden instance visible again. Returns
  * ERR_CHECK_NOT_FOUND for an unknown check. */
-enum err catalog_build_update_check_txn(const struct catalog_write_context *x, struct span check,
-                                        enum catalog_status status, struct span output, bool alive,
-                                        struct txn *out) MUST_CHECK;
+enum err catalog_build_update_check_txn(const struct catalog_write_context *context,
+                                        struct span check, enum catalog_status status,
+                                        struct span output, bool alive, struct txn *out) MUST_CHECK;
 /* Replaces a check's output and keeps its status. */
-enum err catalog_build_set_check_output_txn(const struct catalog_write_context *x,
+enum err catalog_build_set_check_output_txn(const struct catalog_write_context *context,
                                             struct span check, struct span output,
                                             struct txn *out) MUST_CHECK;
 /* The result of a member's probe. */
@@ -685,17 +688,17 @@ struct catalog_probe_result {
     int64_t assigned; /* the expected revision of the assignment key */
 };
 /* Applies a probe result, subject to the check's thresholds. */
-enum err catalog_build_probe_result_txn(const struct catalog_write_context *x,
+enum err catalog_build_probe_result_txn(const struct catalog_write_context *context,
                                         const struct catalog_probe_result *r,
                                         struct txn *out) MUST_CHECK;
 /* Moves an instance's keys to another IP address (`agent`) of the same host. If the instance is
  * already registered there, only deletes the old keys. */
-enum err catalog_build_move_instance_txn(const struct catalog_write_context *x,
+enum err catalog_build_move_instance_txn(const struct catalog_write_context *context,
                                          const struct catalog_instance *i, struct span agent,
                                          struct txn *out) MUST_CHECK;
 /* Builds the transaction that hides an instance from service lookups, because it has been critical
  * for too long. */
-enum err catalog_build_hide_instance_txn(const struct catalog_write_context *x,
+enum err catalog_build_hide_instance_txn(const struct catalog_write_context *context,
                                          const struct catalog_instance *i,
                                          struct txn *out) MUST_CHECK;
 
@@ -759,7 +762,7 @@ const struct catalog_instance *catalog_find_instance_for_write(const struct cata
 struct catalog_key_parts catalog_key_parts_for_write(const struct catalog *c,
                                                      const struct catalog_write *w,
                                                      struct arena *arena);
-enum err catalog_build_write_txn(const struct catalog_write_context *x,
+enum err catalog_build_write_txn(const struct catalog_write_context *context,
                                  const struct catalog_write *w, struct txn *out) MUST_CHECK;
 
 /* ---- periodic cleanup on the leader ---- */
@@ -777,14 +780,15 @@ enum {
 /* Builds the transaction that hides an instance which has been critical for too long. Deregisters
  * it instead if it has been hidden for too long, or critical for its check's hide_after_ms.
  * Otherwise the transaction is empty. */
-enum err catalog_build_expire_instance_txn(const struct catalog_write_context *x,
+enum err catalog_build_expire_instance_txn(const struct catalog_write_context *context,
                                            const struct catalog_instance *i,
                                            struct txn *out) MUST_CHECK;
 /* Builds a transaction that deletes a batch of old tombstones. A tombstone is kept while some query
  * reports its revision as the blocking index, because that index must never decrease. */
-void catalog_build_purge_tombstones_txn(const struct catalog_write_context *x, struct txn *out);
+void catalog_build_purge_tombstones_txn(const struct catalog_write_context *context,
+                                        struct txn *out);
 /* Adds a write to the transaction for each namespace whose stored service list hash is outdated. */
-void catalog_add_service_list_hashes_to_txn(struct catalog *c, struct txn *out);
+void catalog_add_service_list_hash_updates(struct catalog *c, struct txn *out);
 /* Provisional writes can leave this member with a higher blocking-query index than the other
  * members. Adds writes to the empty transaction `out` that make the indexes equal again. Call it
  * periodically. */

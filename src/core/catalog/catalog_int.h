@@ -194,7 +194,7 @@ const struct kv_version *catalog_get_key_from_overlay_or_store(const struct cata
 /* Overrides a key's committed value with an uncommitted value (a shadow), and adds the shadow to
  * *list. The index does not change until catalog_overlay_reindex is called. */
 struct catalog_overlay_entry *catalog_overlay_put(struct catalog *c,
-                                                  const struct catalog_write_context *x,
+                                                  const struct catalog_write_context *context,
                                                   struct catalog_overlay_entry **list,
                                                   struct span key, struct span value);
 void catalog_overlay_reindex(struct catalog *c, const struct kv *kv,
@@ -209,12 +209,12 @@ void catalog_overlay_remove(struct catalog *c, const struct kv *kv,
 void catalog_agent_set_address(struct catalog_agent *a, const struct catalog_record *r);
 
 /* Returns a check's output, truncated to CATALOG_OUTPUT_MAX bytes. */
-struct span catalog_truncate_check_output(const struct catalog_write_context *x,
+struct span catalog_truncate_check_output(const struct catalog_write_context *context,
                                           struct span output);
 /* Extends a registration's transaction so that it also puts the instance in maintenance. An
  * existing maintenance keeps its reason. */
-enum err catalog_add_maintenance_to_txn(const struct catalog_write_context *x, struct span service,
-                                        struct span id, struct span reason,
+enum err catalog_add_maintenance_to_txn(const struct catalog_write_context *context,
+                                        struct span service, struct span id, struct span reason,
                                         struct txn *t) MUST_CHECK;
 
 /* Adds the instance's checks to the index by agent and check ID. A check with the default ID
@@ -225,7 +225,7 @@ void catalog_unindex_checks(struct catalog *c, struct catalog_instance *i);
 /* True if another instance with the same address and port was created after the revision. */
 bool catalog_newer_instance_has_same_address(const struct catalog *c,
                                              const struct catalog_instance *i, int64_t revision);
-void catalog_free_secondary_index(struct catalog *c);
+void catalog_free_name_and_address_indexes(struct catalog *c);
 void catalog_set_instance_address(struct catalog *c, struct catalog_instance *i,
                                   const struct catalog_address *address);
 
@@ -244,8 +244,8 @@ size_t catalog_find_instances_by_id(const struct catalog_agent *a, struct span i
 
 /* ---- expire.c ---- */
 /* Computes the instance's earliest_expiry_ms from r, its decoded record and check results. */
-int64_t catalog_earliest_expiry_ms(const struct catalog_instance *i,
-                                   const struct catalog_record *r);
+int64_t catalog_instance_earliest_expiry_ms(const struct catalog_instance *i,
+                                            const struct catalog_record *r);
 /* This hash must be identical in every build, because it is stored and members must agree on it. */
 uint64_t catalog_hash(struct span s, uint64_t hash);
 void catalog_invalidate_service_list_hash(struct catalog *c, struct catalog_service *s);
@@ -280,7 +280,7 @@ int catalog_compare_by_id_and_agent(const struct catalog_instance *a,
 /* True if the visible instance `i` has the same tags as a neighbor in its service's list. This is a
  * cheap way to see that adding or removing `i` leaves the service's set of tags unchanged, and so
  * also the hash of the service list. */
-bool catalog_neighbor_has_same_tags(const struct catalog_instance *i);
+bool catalog_adjacent_instance_has_same_tags(const struct catalog_instance *i);
 typedef int catalog_order(const struct catalog_instance *a, const struct catalog_instance *b);
 void catalog_list_add(struct catalog_list *l, struct alloc *alloc, struct catalog_instance *i,
                       catalog_order *order);

@@ -34,7 +34,7 @@ static void apply_changes(struct fixture *w)
     size_t n;
     kv_end(w->kv, &changes, &n);
     catalog_apply_kv_changes(w->c, w->kv, changes, n);
-    w->n_touched = catalog_get_invalidated_queries(w->c, &w->touched);
+    w->n_touched = catalog_get_blocking_queries_to_wake(w->c, &w->touched);
 }
 
 static void put(struct fixture *w, const char *key, const char *value)

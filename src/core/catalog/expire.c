@@ -20,7 +20,8 @@ static int64_t critical_limit_ms(const struct catalog_check *c)
     return c->hide_after_ms < CATALOG_HIDE_MS_MIN ? CATALOG_HIDE_MS_MIN : c->hide_after_ms;
 }
 
-int64_t catalog_earliest_expiry_ms(const struct catalog_instance *i, const struct catalog_record *r)
+int64_t catalog_instance_earliest_expiry_ms(const struct catalog_instance *i,
+                                            const struct catalog_record *r)
 {
     int64_t earliest = INT64_MAX, at;
     for (size_t k = 0; k < r->n_checks; k++) {
@@ -69,26 +70,26 @@ static enum err deregister(const struct catalog_write_context *x, const struct c
     return e;
 }
 
-enum err catalog_build_expire_instance_txn(const struct catalog_write_context *x,
+enum err catalog_build_expire_instance_txn(const struct catalog_write_context *context,
                                            const struct catalog_instance *i, struct txn *out)
 {
     struct catalog_record r;
     bool hides = false;
-    *out = (struct txn){ .arena = x->arena };
+    *out = (struct txn){ .arena = context->arena };
     if (!i->service || !i->record)
         return ERR_OK;
-    if (i->hidden && x->now_ms - kv_updated_ms(i->health) >= CATALOG_FORGET_MS)
-        return deregister(x, i, out);
-    if (x->now_ms < i->earliest_expiry_ms || catalog_instance_is_provisional(i))
+    if (i->hidden && context->now_ms - kv_updated_ms(i->health) >= CATALOG_FORGET_MS)
+        return deregister(context, i, out);
+    if (context->now_ms < i->earliest_expiry_ms || catalog_instance_is_provisional(i))
         return ERR_OK;
-    catalog_read_instance_record(i, x->arena, &r);
+    catalog_read_instance_record(i, context->arena, &r);
     for (size_t k = 0; k < r.n_checks; k++) {
         const struct catalog_check *c = &r.checks[k];
-        if (should_deregister(x, i, c))
-            return deregister(x, i, out);
-        hides = hides || (!c->hide_after_ms && is_critical_too_long(i, c, x->now_ms));
+        if (should_deregister(context, i, c))
+            return deregister(context, i, out);
+        hides = hides || (!c->hide_after_ms && is_critical_too_long(i, c, context->now_ms));
     }
-    return hides && !i->hidden ? catalog_build_hide_instance_txn(x, i, out) : ERR_OK;
+    return hides && !i->hidden ? catalog_build_hide_instance_txn(context, i, out) : ERR_OK;
 }
 
 /* ---- tombstones ---- */
@@ -100,15 +101,16 @@ static bool is_needed(const struct catalog_tombstone *t)
            (t->service && t->service->instances.n && revision == t->service->buried);
 }
 
-void catalog_build_purge_tombstones_txn(const struct catalog_write_context *x, struct txn *out)
+void catalog_build_purge_tombstones_txn(const struct catalog_write_context *context,
+                                        struct txn *out)
 {
     struct tree_path path;
     const struct catalog_tombstone *t;
-    *out = (struct txn){ .arena = x->arena };
-    tree_path_open(&x->catalog->tombstones, &path);
+    *out = (struct txn){ .arena = context->arena };
+    tree_path_open(&context->catalog->tombstones, &path);
     for (int looks = 0; looks < PURGE_SCAN_MAX && out->n_ops < PURGE_BATCH_MAX; looks++) {
         t = (const struct catalog_tombstone *)tree_path_next(&path);
-        if (!t || x->now_ms - kv_updated_ms(t->record) < CATALOG_TOMBSTONE_MS)
+        if (!t || context->now_ms - kv_updated_ms(t->record) < CATALOG_TOMBSTONE_MS)
             return;
         if (is_needed(t))
             continue;
@@ -215,7 +217,7 @@ void catalog_add_service_list_hash_to_txn(const struct catalog_ns *ns, uint64_t 
     txn_put(out, arena_take(out->arena, &key), &value);
 }
 
-void catalog_add_service_list_hashes_to_txn(struct catalog *c, struct txn *out)
+void catalog_add_service_list_hash_updates(struct catalog *c, struct txn *out)
 {
     struct tree_path path;
     for (; c->stale.n; c->stale.n--) {

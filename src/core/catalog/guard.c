@@ -104,9 +104,9 @@ static struct burst *burst_of(struct catalog_mass_failure_guard *g, const struct
     return b;
 }
 
-bool catalog_mass_failure_guard_allow_failure(struct catalog_mass_failure_guard *g,
-                                              const struct catalog_instance *i, int64_t now_ms,
-                                              int64_t wall_ms)
+bool catalog_mass_failure_guard_take_permit(struct catalog_mass_failure_guard *g,
+                                            const struct catalog_instance *i, int64_t now_ms,
+                                            int64_t wall_ms)
 {
     if (!i->service)
         return true;
@@ -123,7 +123,7 @@ bool catalog_mass_failure_guard_allow_failure(struct catalog_mass_failure_guard 
     return true;
 }
 
-bool catalog_may_dampen_flapping_instance(const struct catalog_instance *i)
+bool catalog_may_delay_flapping_recovery(const struct catalog_instance *i)
 {
     size_t n = 1;
     if (!i->service)

@@ -129,7 +129,7 @@ static void probe_soon(struct catalog *c, struct catalog_check_timer *t)
 static void set_probe_timer(struct catalog *c, struct catalog_check_timer *t,
                             const struct catalog_check *check)
 {
-    uint32_t state = catalog_pack_check_state(check) ^ (uint32_t)check->since_ms;
+    uint32_t state = catalog_check_state_to_integer(check) ^ (uint32_t)check->since_ms;
     bool stored = state != t->state;
     t->state = state;
     if (check->second && check->second == c->self)

@@ -44,34 +44,35 @@ static void put_check(const struct catalog_write_context *x, struct catalog_reco
     *(old ? old : &r->checks[r->n_checks++]) = c;
 }
 
-enum err catalog_build_register_external_txn(const struct catalog_write_context *x, struct span id,
-                                             const struct catalog_record *r,
+enum err catalog_build_register_external_txn(const struct catalog_write_context *context,
+                                             struct span id, const struct catalog_record *r,
                                              const struct catalog_check *checks, size_t n,
                                              struct txn *out)
 {
-    const struct catalog_agent *a = catalog_find_agent_in_ns(x->catalog, x->ns, x->agent);
+    const struct catalog_agent *a =
+        catalog_find_agent_in_ns(context->catalog, context->ns, context->agent);
     const struct catalog_instance *i = !a       ? NULL
                                        : id.len ? catalog_find_instance(a, id)
                                                 : a->itself;
     struct catalog_record old = { .passing = 1, .warning = 1 };
-    *out = (struct txn){ .arena = x->arena };
+    *out = (struct txn){ .arena = context->arena };
     if (i && i->record)
-        catalog_read_instance_record(i, x->arena, &old);
+        catalog_read_instance_record(i, context->arena, &old);
     else if (!r && id.len)
         return ERR_INSTANCE_NOT_FOUND;
     struct catalog_record now = r ? *r : old;
-    now.checks = ARENA_ARRAY(x->arena, struct catalog_check, old.n_checks + n + 1);
+    now.checks = ARENA_ARRAY(context->arena, struct catalog_check, old.n_checks + n + 1);
     now.n_checks = old.n_checks;
     if (old.n_checks)
         memcpy(now.checks, old.checks, old.n_checks * sizeof(*now.checks));
     for (size_t k = 0; k < n; k++)
-        put_check(x, &now, &checks[k]);
-    enum err e = catalog_build_overwrite_instance_txn(x, id, &now, out);
+        put_check(context, &now, &checks[k]);
+    enum err e = catalog_build_overwrite_instance_txn(context, id, &now, out);
     /* If the instance is in maintenance and changes its service name, carry the maintenance over to
      * the new name. */
     struct span reason;
     if (e == ERR_OK && i && !span_equal(old.name, now.name) &&
-        catalog_instance_is_in_maintenance(i, x->arena, &reason))
-        e = catalog_add_maintenance_to_txn(x, now.name, id, reason, out);
+        catalog_instance_is_in_maintenance(i, context->arena, &reason))
+        e = catalog_add_maintenance_to_txn(context, now.name, id, reason, out);
     return e;
 }

@@ -279,16 +279,16 @@ void catalog_build_blocking_index_sync_txn(struct catalog *c, struct txn *out)
 /* ---- changing the overlay ---- */
 
 struct catalog_overlay_entry *catalog_overlay_put(struct catalog *c,
-                                                  const struct catalog_write_context *x,
+                                                  const struct catalog_write_context *context,
                                                   struct catalog_overlay_entry **list,
                                                   struct span key, struct span value)
 {
     struct catalog_overlay_entry *s =
         (struct catalog_overlay_entry *)tree_find(&c->overlay.shadows, &key);
-    const struct kv_version *stored = kv_get(x->kv, key, 0);
-    int64_t next = kv_revision(x->kv) + 1;
+    const struct kv_version *stored = kv_get(context->kv, key, 0);
+    int64_t next = kv_revision(context->kv) + 1;
     struct kv_version *v = kv_alloc_standalone_version(
-        c->alloc, key, value, next, stored ? kv_create_revision(stored) : next, x->now_ms);
+        c->alloc, key, value, next, stored ? kv_create_revision(stored) : next, context->now_ms);
     mark(c, key, !s);
     if (s) {
         VEC_PUSH(&c->overlay.retired, c->alloc, s->version);

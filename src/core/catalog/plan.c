@@ -300,33 +300,33 @@ static bool open_by_id(const struct catalog_write_context *x, struct span id, st
     return d->there;
 }
 
-enum err catalog_build_register_txn(const struct catalog_write_context *x, struct span id,
+enum err catalog_build_register_txn(const struct catalog_write_context *context, struct span id,
                                     const struct catalog_record *r, bool replace, struct txn *out)
 {
-    struct span service = catalog_escape_name(r->name, x->arena);
+    struct span service = catalog_escape_name(r->name, context->arena);
     struct draft d;
-    *out = (struct txn){ .arena = x->arena };
+    *out = (struct txn){ .arena = context->arena };
     if (!is_valid_name_and_id(service, id))
         return ERR_BAD_REQUEST;
-    open_draft(x, service, id, &d);
+    open_draft(context, service, id, &d);
     /* An instance that changes its service name keeps its checks, results and maintenance, as in
      * any other re-registration. */
     struct draft former;
-    bool inherits = !d.there && open_by_id(x, id, &former);
+    bool inherits = !d.there && open_by_id(context, id, &former);
     if (inherits)
         d.r = former.r;
-    enum err e = deregister_duplicates(x, service, id, out);
+    enum err e = deregister_duplicates(context, service, id, out);
     if (e == ERR_OK)
-        e = merge(x, id, r, replace, &d, out);
+        e = merge(context, id, r, replace, &d, out);
     d.h.hidden = false;
     d.h.alive = 0;
     if (e == ERR_OK)
-        e = save(x, &d, out);
+        e = save(context, &d, out);
     struct span reason;
     if (e == ERR_OK && inherits && !replace && former.was[MAINTENANCE] &&
-        catalog_decode_maintenance(kv_value(former.was[MAINTENANCE]), x->arena, &reason))
-        e = catalog_add_maintenance_to_txn(x, r->name, id, reason, out);
-    if (e == ERR_OK && replace && d.there && maintained(x, &d)) {
+        catalog_decode_maintenance(kv_value(former.was[MAINTENANCE]), context->arena, &reason))
+        e = catalog_add_maintenance_to_txn(context, r->name, id, reason, out);
+    if (e == ERR_OK && replace && d.there && maintained(context, &d)) {
         guard_key(out, d.key[MAINTENANCE], d.was[MAINTENANCE]);
         put(out, d.key[MAINTENANCE], SPAN(CATALOG_NOT_MAINTAINED));
     }
@@ -356,32 +356,33 @@ static void apply_statuses(const struct catalog_write_context *x, struct catalog
     d->r.checks = checks;
 }
 
-enum err catalog_build_overwrite_instance_txn(const struct catalog_write_context *x, struct span id,
-                                              const struct catalog_record *r, struct txn *out)
+enum err catalog_build_overwrite_instance_txn(const struct catalog_write_context *context,
+                                              struct span id, const struct catalog_record *r,
+                                              struct txn *out)
 {
-    struct span service = catalog_escape_name(r->name, x->arena);
+    struct span service = catalog_escape_name(r->name, context->arena);
     struct previous_owners others = { .n = 0 };
     struct draft d;
-    *out = (struct txn){ .arena = x->arena };
+    *out = (struct txn){ .arena = context->arena };
     if (!is_valid_name_and_id(service, id))
         return ERR_BAD_REQUEST;
-    open_draft(x, service, id, &d);
+    open_draft(context, service, id, &d);
     struct catalog_record old = d.r;
     d.r = *r;
     d.h.hidden = false;
     d.h.alive = 0;
-    apply_statuses(x, &old, &d);
-    enum err e = deregister_duplicates(x, service, id, out);
+    apply_statuses(context, &old, &d);
+    enum err e = deregister_duplicates(context, service, id, out);
     for (size_t i = 0; i < r->n_checks; i++) {
         /* If another instance has this check ID, add that instance to `others`, so that the check
          * is removed from it below. adopt_check also copies the old check's results into the check
          * that it is given. Those results are not wanted here, so pass a throwaway copy. */
         struct catalog_check found = r->checks[i];
-        adopt_check(x, id, &found, &others);
+        adopt_check(context, id, &found, &others);
     }
     if (e == ERR_OK)
-        e = remove_adopted_checks(x, &others, &d.r, out);
-    return e == ERR_OK ? save(x, &d, out) : e;
+        e = remove_adopted_checks(context, &others, &d.r, out);
+    return e == ERR_OK ? save(context, &d, out) : e;
 }
 
 static const struct catalog_instance *find_instance(const struct catalog_write_context *x,
@@ -394,29 +395,29 @@ static const struct catalog_instance *find_instance(const struct catalog_write_c
     return i && i->record ? i : NULL;
 }
 
-enum err catalog_build_deregister_txn(const struct catalog_write_context *x, struct span id,
+enum err catalog_build_deregister_txn(const struct catalog_write_context *context, struct span id,
                                       struct txn *out)
 {
-    const struct catalog_instance *i = find_instance(x, id);
+    const struct catalog_instance *i = find_instance(context, id);
     struct draft d;
-    *out = (struct txn){ .arena = x->arena };
+    *out = (struct txn){ .arena = context->arena };
     if (!i)
         return ERR_INSTANCE_NOT_FOUND;
-    open_instance(x, i, &d);
+    open_instance(context, i, &d);
     write_tombstone(out, &d);
     return ERR_OK;
 }
 
-enum err catalog_build_move_instance_txn(const struct catalog_write_context *x,
+enum err catalog_build_move_instance_txn(const struct catalog_write_context *context,
                                          const struct catalog_instance *i, struct span agent,
                                          struct txn *out)
 {
-    struct catalog_write_context there = *x;
+    struct catalog_write_context there = *context;
     struct draft from, to;
     struct span service = i->service ? i->service->key : SPAN_NONE;
     there.agent = agent;
-    *out = (struct txn){ .arena = x->arena };
-    open_draft(x, service, catalog_instance_id(i), &from);
+    *out = (struct txn){ .arena = context->arena };
+    open_draft(context, service, catalog_instance_id(i), &from);
     open_draft(&there, service, catalog_instance_id(i), &to);
     for (int k = 0; k < 3; k++) {
         guard_key(out, from.key[k], from.was[k]);
@@ -457,18 +458,19 @@ static struct span maintenance_value(const struct catalog_write_context *x, bool
     return arena_take(x->arena, &b);
 }
 
-enum err catalog_build_set_maintenance_txn(const struct catalog_write_context *x, struct span id,
-                                           bool on, struct span reason, struct txn *out)
+enum err catalog_build_set_maintenance_txn(const struct catalog_write_context *context,
+                                           struct span id, bool on, struct span reason,
+                                           struct txn *out)
 {
     struct draft d;
-    struct span value = maintenance_value(x, on, reason), why;
-    *out = (struct txn){ .arena = x->arena };
-    enum err e = open_target(x, id, &d);
-    if (e != ERR_OK || (!on && !maintained(x, &d)) ||
+    struct span value = maintenance_value(context, on, reason), why;
+    *out = (struct txn){ .arena = context->arena };
+    enum err e = open_target(context, id, &d);
+    if (e != ERR_OK || (!on && !maintained(context, &d)) ||
         (d.there && stored_equals(d.was[MAINTENANCE], value)))
         return e;
     if (value.len > CATALOG_RECORD_MAX ||
-        (on && !catalog_decode_maintenance(value, x->arena, &why)))
+        (on && !catalog_decode_maintenance(value, context->arena, &why)))
         return ERR_BAD_REQUEST;
     if (!on && !id.len && !has_content(&d.r)) {
         write_tombstone(out, &d);
@@ -477,37 +479,38 @@ enum err catalog_build_set_maintenance_txn(const struct catalog_write_context *x
     guard_key(out, d.key[RECORD], d.was[RECORD]);
     guard_key(out, d.key[MAINTENANCE], d.was[MAINTENANCE]);
     if (!d.there)
-        put(out, d.key[RECORD], encode_draft(x, &d, RECORD));
+        put(out, d.key[RECORD], encode_draft(context, &d, RECORD));
     put(out, d.key[MAINTENANCE], value);
     return ERR_OK;
 }
 
-enum err catalog_add_maintenance_to_txn(const struct catalog_write_context *x, struct span service,
-                                        struct span id, struct span reason, struct txn *t)
+enum err catalog_add_maintenance_to_txn(const struct catalog_write_context *context,
+                                        struct span service, struct span id, struct span reason,
+                                        struct txn *t)
 {
     struct draft d;
-    open_draft(x, catalog_escape_name(service, x->arena), id, &d);
-    if (d.there && maintained(x, &d))
+    open_draft(context, catalog_escape_name(service, context->arena), id, &d);
+    if (d.there && maintained(context, &d))
         return ERR_OK;
     if (!txn_has_capacity(t))
         return ERR_CHANGES;
     /* Drop the pending deletion of a leftover maintenance key. The put below replaces it, and a
      * transaction may write a key only once. */
-    if (maintained(x, &d) && t->n_ops && t->ops[t->n_ops - 1].type != KV_OP_PUT)
+    if (maintained(context, &d) && t->n_ops && t->ops[t->n_ops - 1].type != KV_OP_PUT)
         t->n_ops--;
     guard_key(t, d.key[RECORD], d.was[RECORD]);
     guard_key(t, d.key[MAINTENANCE], d.was[MAINTENANCE]);
-    put(t, d.key[MAINTENANCE], maintenance_value(x, true, reason));
+    put(t, d.key[MAINTENANCE], maintenance_value(context, true, reason));
     return ERR_OK;
 }
 
-enum err catalog_build_add_check_txn(const struct catalog_write_context *x, struct span id,
+enum err catalog_build_add_check_txn(const struct catalog_write_context *context, struct span id,
                                      const struct catalog_check *check, struct txn *out)
 {
     struct previous_owners others = { .n = 0 };
     struct draft d;
-    *out = (struct txn){ .arena = x->arena };
-    enum err e = open_target(x, id, &d);
+    *out = (struct txn){ .arena = context->arena };
+    enum err e = open_target(context, id, &d);
     if (e != ERR_OK)
         return e;
     struct catalog_check *before = catalog_record_find_check(&d.r, check->id), c = *check;
@@ -517,10 +520,10 @@ enum err catalog_build_add_check_txn(const struct catalog_write_context *x, stru
     if (before)
         copy_results(&c, before);
     else
-        adopt_check(x, id, &c, &others);
+        adopt_check(context, id, &c, &others);
     *(before ? before : &d.r.checks[d.r.n_checks++]) = c;
-    e = remove_adopted_checks(x, &others, &d.r, out);
-    return e == ERR_OK ? save(x, &d, out) : e;
+    e = remove_adopted_checks(context, &others, &d.r, out);
+    return e == ERR_OK ? save(context, &d, out) : e;
 }
 
 /* Loads the instance that owns the check. Returns false if the check is unknown. */
@@ -538,105 +541,106 @@ static bool open_check(const struct catalog_write_context *x, struct span check,
     return true;
 }
 
-enum err catalog_build_remove_check_txn(const struct catalog_write_context *x, struct span check,
-                                        struct txn *out)
+enum err catalog_build_remove_check_txn(const struct catalog_write_context *context,
+                                        struct span check, struct txn *out)
 {
     const struct catalog_instance *i;
     struct catalog_check *c;
     struct draft d;
-    *out = (struct txn){ .arena = x->arena };
-    if (!open_check(x, check, &d, &i, &c))
+    *out = (struct txn){ .arena = context->arena };
+    if (!open_check(context, check, &d, &i, &c))
         return ERR_CHECK_NOT_FOUND;
     remove_check(&d.r, c);
-    return save_instance(x, i, &d, out);
+    return save_instance(context, i, &d, out);
 }
 
 /* Truncates at a UTF-8 character boundary and appends a note, as Consul does. */
-struct span catalog_truncate_check_output(const struct catalog_write_context *x, struct span output)
+struct span catalog_truncate_check_output(const struct catalog_write_context *context,
+                                          struct span output)
 {
     if (output.len <= CATALOG_OUTPUT_MAX)
         return output;
     struct span kept = utf8_truncate(output, CATALOG_OUTPUT_MAX);
     struct span note =
-        arena_format_span(x->arena, " ... (captured %zu of %zu bytes)", kept.len, output.len);
-    return ARENA_JOIN(x->arena, kept, note);
+        arena_format_span(context->arena, " ... (captured %zu of %zu bytes)", kept.len, output.len);
+    return ARENA_JOIN(context->arena, kept, note);
 }
 
-enum err catalog_build_update_check_txn(const struct catalog_write_context *x, struct span check,
-                                        enum catalog_status status, struct span output, bool alive,
-                                        struct txn *out)
+enum err catalog_build_update_check_txn(const struct catalog_write_context *context,
+                                        struct span check, enum catalog_status status,
+                                        struct span output, bool alive, struct txn *out)
 {
     const struct catalog_instance *i;
     struct catalog_check *c;
     struct draft d;
-    *out = (struct txn){ .arena = x->arena };
-    if (!open_check(x, check, &d, &i, &c))
+    *out = (struct txn){ .arena = context->arena };
+    if (!open_check(context, check, &d, &i, &c))
         return ERR_CHECK_NOT_FOUND;
     bool shows = alive && d.h.hidden;
     if (c->status == status && !shows && !c->held)
         return ERR_OK;
     if (c->status != status)
-        catalog_change_check_status(c, &d.h, status, catalog_truncate_check_output(x, output),
-                                    x->now_ms, x->arena);
+        catalog_change_check_status(c, &d.h, status, catalog_truncate_check_output(context, output),
+                                    context->now_ms, context->arena);
     c->held = CATALOG_NOT_HELD;
     c->held_ms = 0;
     c->second = 0;
     d.h.hidden = d.h.hidden && !shows;
-    return save(x, &d, out);
+    return save(context, &d, out);
 }
 
-enum err catalog_build_set_check_output_txn(const struct catalog_write_context *x,
+enum err catalog_build_set_check_output_txn(const struct catalog_write_context *context,
                                             struct span check, struct span output, struct txn *out)
 {
     const struct catalog_instance *i;
     struct catalog_check *c;
     struct draft d;
-    *out = (struct txn){ .arena = x->arena };
-    if (!open_check(x, check, &d, &i, &c))
+    *out = (struct txn){ .arena = context->arena };
+    if (!open_check(context, check, &d, &i, &c))
         return ERR_CHECK_NOT_FOUND;
-    c->output = catalog_truncate_check_output(x, output);
-    return save(x, &d, out);
+    c->output = catalog_truncate_check_output(context, output);
+    return save(context, &d, out);
 }
 
-enum err catalog_build_probe_result_txn(const struct catalog_write_context *x,
+enum err catalog_build_probe_result_txn(const struct catalog_write_context *context,
                                         const struct catalog_probe_result *r, struct txn *out)
 {
     const struct catalog_instance *i;
     struct catalog_check *c;
     struct draft d;
     struct catalog_probe_result found = *r;
-    *out = (struct txn){ .arena = x->arena };
-    if (!open_check(x, r->check, &d, &i, &c))
+    *out = (struct txn){ .arena = context->arena };
+    if (!open_check(context, r->check, &d, &i, &c))
         return ERR_CHECK_NOT_FOUND;
-    found.output = catalog_truncate_check_output(x, r->output);
+    found.output = catalog_truncate_check_output(context, r->output);
     bool fails = r->status == CATALOG_CRITICAL, was_out = c->status == CATALOG_CRITICAL;
     int64_t alive = d.h.alive ? d.h.alive : catalog_instance_mod_revision(i);
     if (d.h.hidden && was_out && !fails &&
-        catalog_newer_instance_has_same_address(x->catalog, i, alive)) {
+        catalog_newer_instance_has_same_address(context->catalog, i, alive)) {
         /* The instance is hidden, and a newer instance has registered the same address. The probe
          * must have reached the newer one, so deregister the old instance instead of reviving
          * it. */
         write_tombstone(out, &d);
         return ERR_OK;
     }
-    catalog_apply_probe_result(c, &d.h, &found, x->now_ms, x->arena);
+    catalog_apply_probe_result(c, &d.h, &found, context->now_ms, context->arena);
     if (c->target.len && c->status == r->status)
         c->output = found.output;
     if (!was_out && c->status == CATALOG_CRITICAL)
-        d.h.alive = kv_revision(x->kv);
+        d.h.alive = kv_revision(context->kv);
     d.h.hidden = d.h.hidden && fails;
-    enum err e = save(x, &d, out);
+    enum err e = save(context, &d, out);
     if (e == ERR_OK && out->n_ops && r->assignment.len)
         txn_require_mod_revision(out, r->assignment, r->assigned);
     return e;
 }
 
-enum err catalog_build_hide_instance_txn(const struct catalog_write_context *x,
+enum err catalog_build_hide_instance_txn(const struct catalog_write_context *context,
                                          const struct catalog_instance *i, struct txn *out)
 {
     struct draft d;
-    *out = (struct txn){ .arena = x->arena };
-    open_instance(x, i, &d);
+    *out = (struct txn){ .arena = context->arena };
+    open_instance(context, i, &d);
     d.h.hidden = true;
-    return save(x, &d, out);
+    return save(context, &d, out);
 }

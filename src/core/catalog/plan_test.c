@@ -301,7 +301,7 @@ TEST(catalog_refuses_what_is_too_much)
 static struct span update_list_hash(struct fixture *w)
 {
     struct txn t = { .arena = &w->arena };
-    catalog_add_service_list_hashes_to_txn(w->c, &t);
+    catalog_add_service_list_hash_updates(w->c, &t);
     struct span value = t.n_ops ? t.ops[0].put.value : SPAN_NONE;
     w->plan = t;
     (void)commit(w, ERR_OK);

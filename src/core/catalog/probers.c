@@ -114,7 +114,8 @@ uint64_t catalog_get_probing_member(const struct catalog *c, const struct catalo
     return owner(&c->probers, i);
 }
 
-bool catalog_is_probe_newly_assigned(const struct catalog *c, const struct catalog_instance *i)
+bool catalog_probe_just_moved_to_this_member(const struct catalog *c,
+                                             const struct catalog_instance *i)
 {
     return i->record && owner(&c->probers, i) == c->self && owner(&c->before, i) != c->self;
 }
@@ -139,8 +140,9 @@ bool catalog_has_registrations(const struct catalog *c)
 
 /* ---- confirmation by a second member ---- */
 
-uint64_t catalog_pick_second_prober(const struct catalog *c, const struct catalog_instance *i,
-                                    uint64_t first_prober)
+uint64_t catalog_pick_prober_to_confirm_timeout(const struct catalog *c,
+                                                const struct catalog_instance *i,
+                                                uint64_t first_prober)
 {
     struct catalog_probers others = c->probers;
     for (size_t k = 0; k < others.n; k++)
@@ -159,36 +161,36 @@ bool catalog_is_prober(const struct catalog *c, uint64_t member)
 
 /* ---- results that members send to the leader ---- */
 
-uint32_t catalog_pack_check_state(const struct catalog_check *c)
+uint32_t catalog_check_state_to_integer(const struct catalog_check *c)
 {
     return (uint32_t)c->status | (uint32_t)c->held << 2 | (uint32_t)(c->failed & 0x3fff) << 4 |
            (uint32_t)c->passed << 18;
 }
 
-void catalog_encode_probe_report(const struct catalog_probe_report *f, struct buf *out)
+void catalog_encode_probe_report(const struct catalog_probe_report *report, struct buf *out)
 {
-    buf_sized(out, f->key);
-    buf_u8(out, (uint8_t)f->at);
-    buf_u8(out, (uint8_t)((unsigned)f->status | (unsigned)f->silent << 2));
-    buf_varint(out, f->seen);
-    buf_varint(out, (uint64_t)f->revision);
-    buf_sized(out, f->output);
+    buf_sized(out, report->key);
+    buf_u8(out, (uint8_t)report->at);
+    buf_u8(out, (uint8_t)((unsigned)report->status | (unsigned)report->silent << 2));
+    buf_varint(out, report->seen);
+    buf_varint(out, (uint64_t)report->revision);
+    buf_sized(out, report->output);
 }
 
-bool catalog_decode_probe_report(struct span *in, struct catalog_probe_report *f)
+bool catalog_decode_probe_report(struct span *in, struct catalog_probe_report *report)
 {
     uint8_t at, what;
     uint64_t seen, revision;
-    *f = (struct catalog_probe_report){ .at = 0 };
-    if (!span_sized(in, CATALOG_RECORD_MAX, &f->key) || !span_u8(in, &at) || !span_u8(in, &what) ||
-        !span_varint(in, &seen) || !span_varint(in, &revision) ||
-        !span_sized(in, CATALOG_RECORD_MAX, &f->output))
+    *report = (struct catalog_probe_report){ .at = 0 };
+    if (!span_sized(in, CATALOG_RECORD_MAX, &report->key) || !span_u8(in, &at) ||
+        !span_u8(in, &what) || !span_varint(in, &seen) || !span_varint(in, &revision) ||
+        !span_sized(in, CATALOG_RECORD_MAX, &report->output))
         return false;
-    f->at = at;
-    f->status = (enum catalog_status)(what & 3);
-    f->silent = what >> 2 & 1;
-    f->seen = (uint32_t)seen;
-    f->revision = (int64_t)revision;
-    return at < CATALOG_CHECKS_MAX && f->status < CATALOG_MAINTENANCE && what < 8 &&
+    report->at = at;
+    report->status = (enum catalog_status)(what & 3);
+    report->silent = what >> 2 & 1;
+    report->seen = (uint32_t)seen;
+    report->revision = (int64_t)revision;
+    return at < CATALOG_CHECKS_MAX && report->status < CATALOG_MAINTENANCE && what < 8 &&
            seen <= UINT32_MAX && revision <= INT64_MAX;
 }

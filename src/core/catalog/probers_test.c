@@ -84,7 +84,8 @@ TEST(catalog_probers_share)
     for (int i = 0; i < N; i++) {
         before[i] = catalog_get_probing_member(w.c, s->instances.items[i]);
         count[before[i] & 3]++;
-        uint64_t second = catalog_pick_second_prober(w.c, s->instances.items[i], before[i]);
+        uint64_t second =
+            catalog_pick_prober_to_confirm_timeout(w.c, s->instances.items[i], before[i]);
         EXPECT(second != before[i] && catalog_is_prober(w.c, second));
     }
     for (int i = 1; i < 4; i++)
@@ -93,14 +94,14 @@ TEST(catalog_probers_share)
     for (int i = 0; i < N; i++) {
         uint64_t now = catalog_get_probing_member(w.c, s->instances.items[i]);
         EXPECT(before[i] == 3 ? now != 3 : now == before[i]);
-        EXPECT(catalog_is_probe_newly_assigned(w.c, s->instances.items[i]) ==
+        EXPECT(catalog_probe_just_moved_to_this_member(w.c, s->instances.items[i]) ==
                (before[i] == 3 && now == 2));
         moved += before[i] == 3;
         more[now & 3] += before[i] == 3;
     }
     EXPECT(moved == count[3] && more[1] > moved / 3 && more[2] > moved / 3);
     assign(&w, false, true, false);
-    EXPECT(catalog_pick_second_prober(w.c, s->instances.items[0], 2) ==
+    EXPECT(catalog_pick_prober_to_confirm_timeout(w.c, s->instances.items[0], 2) ==
            2); /* No other member probes. */
     EXPECT(teardown(&w));
 }
@@ -194,14 +195,14 @@ TEST(catalog_guard_lets_a_fifth_go)
     struct catalog_mass_failure_guard *g = catalog_mass_failure_guard_open(&w.heap);
     int out = 0;
     for (uint32_t i = 0; i < 20; i++)
-        out += catalog_mass_failure_guard_allow_failure(g, s->instances.items[i], 1000, 9000000);
+        out += catalog_mass_failure_guard_take_permit(g, s->instances.items[i], 1000, 9000000);
     EXPECT(out == 4);
     /* This instance was already allowed to fail. */
-    EXPECT(catalog_mass_failure_guard_allow_failure(g, s->instances.items[0], 50000, 9000000));
+    EXPECT(catalog_mass_failure_guard_take_permit(g, s->instances.items[0], 50000, 9000000));
     catalog_mass_failure_guard_tick(g, 110000);
-    EXPECT(!catalog_mass_failure_guard_allow_failure(g, s->instances.items[10], 110000, 9000000));
+    EXPECT(!catalog_mass_failure_guard_take_permit(g, s->instances.items[10], 110000, 9000000));
     catalog_mass_failure_guard_tick(g, 170001); /* a minute without timeouts */
-    EXPECT(catalog_mass_failure_guard_allow_failure(g, s->instances.items[10], 170001, 9000000));
+    EXPECT(catalog_mass_failure_guard_take_permit(g, s->instances.items[10], 170001, 9000000));
     catalog_mass_failure_guard_close(g);
     EXPECT(teardown(&w));
     for (int n = 1; n < 4; n++) { /* one instance may fail, but never the last */
@@ -210,8 +211,7 @@ TEST(catalog_guard_lets_a_fifth_go)
         g = catalog_mass_failure_guard_open(&w.heap);
         out = 0;
         for (int i = 0; i < n; i++)
-            out +=
-                catalog_mass_failure_guard_allow_failure(g, s->instances.items[i], 1000, 9000000);
+            out += catalog_mass_failure_guard_take_permit(g, s->instances.items[i], 1000, 9000000);
         EXPECT(out == (n > 1));
         catalog_mass_failure_guard_close(g);
         EXPECT(teardown(&w));

@@ -62,31 +62,31 @@ static struct provisional_instance_writes *open_group(struct provisional *p,
 }
 
 void provisional_apply_writes_to_catalog(struct provisional *p,
-                                         struct provisional_instance_writes *g)
+                                         struct provisional_instance_writes *writes)
 {
-    struct span name = span_of(g->name, g->size);
-    if (g->entries.n) {
-        g->stale = !p->now.kv;
+    struct span name = span_of(writes->name, writes->size);
+    if (writes->entries.n) {
+        writes->stale = !p->now.kv;
         if (p->now.kv)
-            provisional_replay_instance_writes(p, g, false);
+            provisional_replay_writes_into_overlay(p, writes, false);
         return;
     }
-    catalog_overlay_remove(p->catalog, p->now.kv, &g->shadows);
+    catalog_overlay_remove(p->catalog, p->now.kv, &writes->shadows);
     tree_remove(&p->groups, &name);
-    VEC_CLOSE(&g->entries, p->alloc);
-    mem_free(p->alloc, g, sizeof(*g) + g->size);
+    VEC_CLOSE(&writes->entries, p->alloc);
+    mem_free(p->alloc, writes, sizeof(*writes) + writes->size);
     p->stats.groups--;
 }
 
 /* ---- entries ---- */
 
-void provisional_remove_entry(struct provisional *p, struct provisional_instance_writes *g,
-                              size_t at)
+void provisional_remove_pending_write(struct provisional *p,
+                                      struct provisional_instance_writes *writes, size_t index)
 {
-    struct provisional_entry *e = g->entries.items[at];
-    for (g->entries.n--; at < g->entries.n; at++)
-        g->entries.items[at] = g->entries.items[at + 1];
-    g->stale = true;
+    struct provisional_entry *e = writes->entries.items[index];
+    for (writes->entries.n--; index < writes->entries.n; index++)
+        writes->entries.items[index] = writes->entries.items[index + 1];
+    writes->stale = true;
     if (!e->verdict) {
         if (e->before)
             e->before->after = e->after;
@@ -131,7 +131,7 @@ static void supersede(struct provisional *p, struct provisional_instance_writes 
         bool needless = e->op == CATALOG_DEREGISTER || (old->slot == e->slot && at != first);
         if (old->verdict ? needless || e->op == CATALOG_REGISTER
                          : needless && !old->stamp && !e->verdict)
-            provisional_remove_entry(p, g, at);
+            provisional_remove_pending_write(p, g, at);
     }
 }
 
@@ -157,7 +157,7 @@ static bool is_known(struct provisional *p, struct provisional_instance_writes *
             continue;
         if (!e->estimated || head->estimated)
             return true;
-        provisional_remove_entry(p, g, i);
+        provisional_remove_pending_write(p, g, i);
         break;
     }
     return false;
@@ -258,7 +258,7 @@ void provisional_on_heartbeat(struct provisional *p, const struct catalog_instan
     for (size_t k = g->entries.n; k-- > 0;)
         if (g->entries.items[k]->verdict &&
             provisional_get_entry_body(p, g->entries.items[k]).write.on)
-            provisional_remove_entry(p, g, k);
+            provisional_remove_pending_write(p, g, k);
 }
 
 static bool is_last_healthy(const struct catalog_instance *i)
@@ -280,35 +280,37 @@ static const struct provisional_entry *find_verdict(const struct provisional_ins
     return NULL;
 }
 
-void provisional_on_probe_result(struct provisional *p, const struct catalog_instance *i,
-                                 const struct catalog_probe_report *f, bool trusted)
+void provisional_record_leaderless_probe_result(struct provisional *p,
+                                                const struct catalog_instance *i,
+                                                const struct catalog_probe_report *report,
+                                                bool trusted)
 {
     struct catalog_record r;
     size_t at;
     catalog_read_instance_record(i, &p->scratch, &r);
-    const struct catalog_check *c = &r.checks[f->at];
+    const struct catalog_check *c = &r.checks[report->at];
     struct provisional_body b = { .place = place_of(i),
                                   .write = { .op = CATALOG_CHECK_UPDATE,
                                              .check_id = c->id,
-                                             .status = f->status,
-                                             .text = f->output,
-                                             .on = f->look } };
+                                             .status = report->status,
+                                             .text = report->output,
+                                             .on = report->look } };
     struct provisional_instance_writes *g = provisional_find_instance_writes(p, &b.place);
     const struct provisional_entry *old = find_verdict(g, slot_of(&b.write), &at);
     struct provisional_entry head = { .verdict = true, .accepted_ms = p->now.clock_ms };
-    /* f->look means that the instance's port was probed only because its heartbeat is overdue. An
-     * open port then does not make the check pass. It only clears the earlier probe result. */
-    bool open_port = f->look && f->status != CATALOG_CRITICAL;
-    if (open_port || f->status == c->status) {
+    /* report->look means that the instance's port was probed only because its heartbeat is overdue.
+     * An open port then does not make the check pass. It only clears the earlier probe result. */
+    bool open_port = report->look && report->status != CATALOG_CRITICAL;
+    if (open_port || report->status == c->status) {
         if (old && (open_port || old->failures))
-            provisional_remove_entry(p, g, at);
+            provisional_remove_pending_write(p, g, at);
         return;
     }
-    if (f->status == CATALOG_CRITICAL) {
+    if (report->status == CATALOG_CRITICAL) {
         int failures = old ? old->failures + (old->failures < UINT16_MAX) : 1;
         bool counts = trusted && failures >= 2 && failures >= c->failures && !is_last_healthy(i);
         head.failures = counts ? 0 : (uint16_t)failures;
-        b.write.status = counts ? f->status : c->status;
+        b.write.status = counts ? report->status : c->status;
     }
     enum err full = add(p, head, &b);
     (void)full; /* If the journal is full, the last known status stays. */
@@ -316,7 +318,7 @@ void provisional_on_probe_result(struct provisional *p, const struct catalog_ins
 
 /* ---- all groups ---- */
 
-void provisional_update_catalog(struct provisional *p, bool has_leader)
+void provisional_show_pending_writes_in_catalog(struct provisional *p, bool has_leader)
 {
     VEC(struct provisional_instance_writes *) stale = { 0 };
     struct tree_path path;
@@ -325,7 +327,7 @@ void provisional_update_catalog(struct provisional *p, bool has_leader)
          (g = (struct provisional_instance_writes *)tree_path_next(&path));) {
         for (size_t k = g->entries.n; has_leader && k-- > 0;)
             if (g->entries.items[k]->verdict)
-                provisional_remove_entry(p, g, k);
+                provisional_remove_pending_write(p, g, k);
         if (!has_leader)
             g->waiting_ms = PROVISIONAL_NEVER;
         if (g->stale)
@@ -375,7 +377,7 @@ void provisional_writes_close(struct provisional *p)
         struct provisional_instance_writes *g =
             (struct provisional_instance_writes *)p->groups.root;
         while (g->entries.n)
-            provisional_remove_entry(p, g, g->entries.n - 1);
+            provisional_remove_pending_write(p, g, g->entries.n - 1);
         provisional_apply_writes_to_catalog(p, g);
     }
     map_close(&p->arrivals);
@@ -390,7 +392,7 @@ void provisional_set_store_and_clocks(struct provisional *p, struct provisional_
     arena_reset(&p->scratch);
 }
 
-void provisional_set_member_index(struct provisional *p, uint8_t place)
+void provisional_set_own_member_number(struct provisional *p, uint8_t place)
 {
     p->catalog->overlay.place = place;
 }

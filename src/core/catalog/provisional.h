@@ -32,7 +32,7 @@ void provisional_writes_close(struct provisional *p);
 /* Sets the store and the clocks. Call it before any other function. */
 void provisional_set_store_and_clocks(struct provisional *p, struct provisional_context now);
 /* Sets this member's 1-based position in the member list. */
-void provisional_set_member_index(struct provisional *p, uint8_t member_number);
+void provisional_set_own_member_number(struct provisional *p, uint8_t member_number);
 
 struct provisional_stats {
     /* Count and size of the client writes; local probe results are not included. */
@@ -64,8 +64,10 @@ void provisional_on_heartbeat(struct provisional *p, const struct catalog_instan
 /* Records a probe result obtained while this member has no leader. Such a result (a "verdict") is
  * visible only on this member, and is never stored, copied or merged. A failure changes the status
  * only if `trusted` is set and the previous probe failed too. */
-void provisional_on_probe_result(struct provisional *p, const struct catalog_instance *i,
-                                 const struct catalog_probe_report *f, bool trusted);
+void provisional_record_leaderless_probe_result(struct provisional *p,
+                                                const struct catalog_instance *i,
+                                                const struct catalog_probe_report *report,
+                                                bool trusted);
 
 /* ---- tracking the committed state ---- */
 
@@ -77,14 +79,14 @@ void provisional_on_kv_changes(struct provisional *p, const struct kv_change *ch
 void provisional_on_catalog_rebuild(struct provisional *p); /* call after catalog_begin_rebuild */
 /* Updates the catalog to show the pending writes. Drops all local probe results if there is a
  * leader. */
-void provisional_update_catalog(struct provisional *p, bool has_leader);
+void provisional_show_pending_writes_in_catalog(struct provisional *p, bool has_leader);
 
 /* ---- encoding of entries, for the journal and for other members ---- */
 
-/* Encodes the entries whose sequence number exceeds `after`, up to about max_bytes. Returns the
- * value of `after` for the next call. */
-uint64_t provisional_encode_entries(const struct provisional *p, uint64_t after, size_t max_bytes,
-                                    struct buf *out);
+/* Encodes the entries whose sequence number exceeds `after_sequence`, up to about max_bytes.
+ * Returns the value of `after_sequence` for the next call. */
+uint64_t provisional_encode_pending_writes(const struct provisional *p, uint64_t after_sequence,
+                                           size_t max_bytes, struct buf *out);
 /* Adds the encoded entries that are not known yet. since_ms is the time since they were saved, and
  * estimated is true if that time comes from a wall clock. On ERR_CORRUPT or ERR_JOURNAL_FULL, the
  * entries before the error are kept. */
@@ -95,13 +97,13 @@ enum err provisional_load_entries(struct provisional *p, struct span in, int64_t
 
 /* Records the time at which a client's write was accepted, once the write has committed or turned
  * out to change nothing. If out is not NULL, appends the write's age for other members. */
-void provisional_record_write_time(struct provisional *p, enum catalog_op op,
-                                   const struct catalog_key_parts *key_parts, int64_t accepted_ms,
-                                   struct buf *out);
+void provisional_record_write_accept_time(struct provisional *p, enum catalog_op op,
+                                          const struct catalog_key_parts *key_parts,
+                                          int64_t accepted_ms, struct buf *write_ages_out);
 /* Records the time at which a client's update of a TTL check was accepted. */
 void provisional_record_ttl_update_time(struct provisional *p, const struct catalog_write *w,
                                         const struct catalog_key_parts *key_parts,
-                                        int64_t accepted_ms, struct buf *out);
+                                        int64_t accepted_ms, struct buf *write_ages_out);
 /* Records the time at which a client's write defined or replaced checks or maintenance. w->record
  * may be NULL. */
 void provisional_record_check_edit_time(struct provisional *p, const struct catalog_write *w,

@@ -36,8 +36,8 @@ static void note_arrival(struct provisional *p, uint64_t id, struct provisional_
         map_set(&p->arrivals, id, (void *)((uintptr_t)(a.at_ms + BIAS) << 1 | a.exact));
 }
 
-struct provisional_write_time provisional_get_write_time(const struct provisional *p,
-                                                         struct span key, int64_t revision)
+struct provisional_write_time provisional_get_write_accept_time(const struct provisional *p,
+                                                                struct span key, int64_t revision)
 {
     return get_arrival(p, version_id(key, revision));
 }
@@ -155,27 +155,27 @@ static void write_age(const struct provisional *p, uint64_t id, struct buf *out)
     buf_u8(out, a.exact);
 }
 
-void provisional_record_write_time(struct provisional *p, enum catalog_op op,
-                                   const struct catalog_key_parts *key_parts, int64_t accepted_ms,
-                                   struct buf *out)
+void provisional_record_write_accept_time(struct provisional *p, enum catalog_op op,
+                                          const struct catalog_key_parts *key_parts,
+                                          int64_t accepted_ms, struct buf *write_ages_out)
 {
     if (!provisional_op_is_last_writer_wins(op))
         return;
     struct span key = provisional_build_store_key_for_op(op, key_parts, &p->scratch);
     uint64_t id = version_id(key, provisional_get_committed_key_revision(p, key));
     note_arrival(p, id, (struct provisional_write_time){ accepted_ms, true });
-    if (out)
-        write_age(p, id, out);
+    if (write_ages_out)
+        write_age(p, id, write_ages_out);
 }
 
 void provisional_record_ttl_update_time(struct provisional *p, const struct catalog_write *w,
                                         const struct catalog_key_parts *key_parts,
-                                        int64_t accepted_ms, struct buf *out)
+                                        int64_t accepted_ms, struct buf *write_ages_out)
 {
     uint64_t id = event_id(key_parts, w->check_id, (int)w->status);
     note_arrival(p, id, (struct provisional_write_time){ accepted_ms, true });
-    if (out)
-        write_age(p, id, out);
+    if (write_ages_out)
+        write_age(p, id, write_ages_out);
 }
 
 static void request_age(struct provisional *p, enum catalog_op op,
@@ -282,7 +282,7 @@ static void match_own_proposal(struct provisional *p, struct provisional_instanc
     if (done == SIZE_MAX)
         return;
     *a = (struct provisional_write_time){ g->entries.items[done]->accepted_ms, true };
-    provisional_remove_entry(p, g, done);
+    provisional_remove_pending_write(p, g, done);
     p->stats.merges++;
 }
 

@@ -96,11 +96,12 @@ struct provisional_body provisional_get_entry_body(struct provisional *p,
     return b;
 }
 
-uint64_t provisional_encode_entries(const struct provisional *p, uint64_t after, size_t max_bytes,
-                                    struct buf *out)
+uint64_t provisional_encode_pending_writes(const struct provisional *p, uint64_t after_sequence,
+                                           size_t max_bytes, struct buf *out)
 {
     const struct provisional_entry *e = NULL;
-    for (const struct provisional_entry *x = p->last; x && x->number > after; x = x->before)
+    for (const struct provisional_entry *x = p->last; x && x->number > after_sequence;
+         x = x->before)
         e = x;
     for (; e && out->len < max_bytes; e = e->after) {
         buf_u64(out, e->id);

@@ -19,7 +19,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     provisional_set_store_and_clocks(p, (struct provisional_context){ kv, 1000, 1000 });
     enum err e = provisional_load_entries(p, span_of(data, size), 0, false);
     CHECK(e == ERR_OK || e == ERR_CORRUPT || e == ERR_JOURNAL_FULL);
-    provisional_encode_entries(p, 0, SIZE_MAX, &saved);
+    provisional_encode_pending_writes(p, 0, SIZE_MAX, &saved);
     CHECK(provisional_load_entries(p, buf_all(&saved), 0, false) != ERR_CORRUPT);
     provisional_apply_peer_write_times(p, span_of(data, size), 0);
     provisional_answer_write_time_query(p, span_of(data, size), &saved);

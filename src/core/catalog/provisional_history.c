@@ -35,10 +35,10 @@ const struct kv_version *provisional_find_last_registration_version(struct provi
     return v;
 }
 
-bool provisional_history_has_check_edit(const struct provisional_history *h, struct span check)
+bool provisional_history_has_check_edit(const struct provisional_history *h, struct span check_id)
 {
     for (const struct provisional_edit *x = h->edits; x; x = x->next)
-        if (span_equal(x->check, check))
+        if (span_equal(x->check, check_id))
             return true;
     return false;
 }

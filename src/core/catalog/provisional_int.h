@@ -74,11 +74,11 @@ provisional_find_instance_writes(struct provisional *p, const struct catalog_key
 /* Adds an entry with the fields of `head` and a copy of the encoded write `body`. */
 enum err provisional_insert_entry(struct provisional *p, struct provisional_entry head,
                                   struct span body) MUST_CHECK;
-void provisional_remove_entry(struct provisional *p, struct provisional_instance_writes *g,
-                              size_t at);
+void provisional_remove_pending_write(struct provisional *p,
+                                      struct provisional_instance_writes *writes, size_t index);
 /* Updates the catalog to show one instance's pending writes. Frees the group if it has none. */
 void provisional_apply_writes_to_catalog(struct provisional *p,
-                                         struct provisional_instance_writes *g);
+                                         struct provisional_instance_writes *writes);
 /* Returns the store key that an operation writes, and on which it may conflict with a committed
  * write. */
 struct span provisional_build_store_key_for_op(enum catalog_op op,
@@ -102,8 +102,8 @@ struct provisional_write_time {
     int64_t at_ms; /* PROVISIONAL_NEVER if unknown */
     bool exact;    /* true if the time comes from the member that accepted the write */
 };
-struct provisional_write_time provisional_get_write_time(const struct provisional *p,
-                                                         struct span key, int64_t revision);
+struct provisional_write_time provisional_get_write_accept_time(const struct provisional *p,
+                                                                struct span key, int64_t revision);
 /* True if the newest known update of the check reported a different status than the pending write
  * e. */
 bool provisional_health_status_is_superseded(const struct provisional *p,
@@ -141,7 +141,7 @@ provisional_read_instance_history(struct provisional *p, const struct provisiona
  * service. */
 struct catalog_key_parts
 provisional_find_committed_instance_key(struct provisional *p, struct catalog_key_parts key_parts);
-bool provisional_history_has_check_edit(const struct provisional_history *h, struct span check);
+bool provisional_history_has_check_edit(const struct provisional_history *h, struct span check_id);
 /* Returns the newest version of an instance's record, at or before v, that changed more than its
  * checks. */
 const struct kv_version *provisional_find_last_registration_version(struct provisional *p,
@@ -154,9 +154,10 @@ bool provisional_is_stored_version_newer(const struct provisional *p, const stru
 
 /* Applies one instance's pending writes to the catalog's overlay. If merging is set, applies only
  * the writes that win against the committed state. */
-void provisional_replay_instance_writes(struct provisional *p,
-                                        struct provisional_instance_writes *g, bool merging);
+void provisional_replay_writes_into_overlay(struct provisional *p,
+                                            struct provisional_instance_writes *writes,
+                                            bool only_winning_writes);
 /* True if the instance's pending writes can be merged now; false while they wait for a heartbeat or
  * a passed check. */
 bool provisional_is_ready_to_merge(const struct provisional *p,
-                                   const struct provisional_instance_writes *g);
+                                   const struct provisional_instance_writes *writes);

@@ -15,7 +15,7 @@ static bool was_written_later(const struct provisional *p, struct span key,
     const struct kv_version *v = kv_get(p->now.kv, key, 0);
     if (!v)
         return false;
-    int64_t at_ms = provisional_get_write_time(p, key, v->mod_revision).at_ms;
+    int64_t at_ms = provisional_get_write_accept_time(p, key, v->mod_revision).at_ms;
     return at_ms == PROVISIONAL_NEVER ? provisional_is_stored_version_newer(p, v, e)
                                       : at_ms > e->accepted_ms;
 }
@@ -69,7 +69,7 @@ static enum provisional_fate compete(struct provisional *p,
                                      const struct provisional_entry *e, struct span key, bool *sure)
 {
     int64_t revision = provisional_get_committed_key_revision(p, key);
-    struct provisional_write_time a = provisional_get_write_time(p, key, revision);
+    struct provisional_write_time a = provisional_get_write_accept_time(p, key, revision);
     bool unchanged = revision == e->seen;
     bool recent = !e->estimated && p->now.clock_ms - e->accepted_ms < CATALOG_TOMBSTONE_MS;
     *sure = a.at_ms > e->accepted_ms && (a.exact || !unchanged);
@@ -205,14 +205,15 @@ static bool decide(struct provisional *p, struct provisional_instance_writes *g,
 }
 
 bool provisional_is_ready_to_merge(const struct provisional *p,
-                                   const struct provisional_instance_writes *g)
+                                   const struct provisional_instance_writes *writes)
 {
-    if (g->waiting_ms == PROVISIONAL_NEVER)
+    if (writes->waiting_ms == PROVISIONAL_NEVER)
         return true;
-    for (size_t i = g->entries.n; i-- > 0;) {
-        const struct provisional_entry *e = g->entries.items[i];
+    for (size_t i = writes->entries.n; i-- > 0;) {
+        const struct provisional_entry *e = writes->entries.items[i];
         if (e->op == CATALOG_REGISTER || e->op == CATALOG_DEREGISTER)
-            return e->fate != PROVISIONAL_WAITS || fate_by_heartbeat(p, g, e) != PROVISIONAL_WAITS;
+            return e->fate != PROVISIONAL_WAITS ||
+                   fate_by_heartbeat(p, writes, e) != PROVISIONAL_WAITS;
     }
     return true;
 }
@@ -449,42 +450,43 @@ static bool is_committed_id(const struct provisional *p, const struct catalog_ke
     return i && i->record && !kv_is_standalone_version(i->record);
 }
 
-void provisional_replay_instance_writes(struct provisional *p,
-                                        struct provisional_instance_writes *g, bool merging)
+void provisional_replay_writes_into_overlay(struct provisional *p,
+                                            struct provisional_instance_writes *writes,
+                                            bool only_winning_writes)
 {
     struct catalog_key_parts committed = { .id = SPAN_NONE };
     bool renamed = false;
     const struct provisional_entry *silent = NULL;
-    catalog_overlay_remove(p->catalog, p->now.kv, &g->shadows);
-    bool waits = decide(p, g, merging) && g->waiting_ms != PROVISIONAL_NEVER;
-    for (size_t k = 0; k < g->entries.n; k++) {
-        struct provisional_entry *e = g->entries.items[k];
+    catalog_overlay_remove(p->catalog, p->now.kv, &writes->shadows);
+    bool waits = decide(p, writes, only_winning_writes) && writes->waiting_ms != PROVISIONAL_NEVER;
+    for (size_t k = 0; k < writes->entries.n; k++) {
+        struct provisional_entry *e = writes->entries.items[k];
         struct provisional_body b = provisional_get_entry_body(p, e);
         /* Look up the instance's committed service name before replaying the first pending write,
          * because a replayed registration can change the name. */
         if (k == 0)
             committed = provisional_find_committed_instance_key(p, b.place);
-        if (merging && e->fate == PROVISIONAL_LOSES)
-            end_earlier_maintenance(p, g, e, b);
-        if (e->fate == PROVISIONAL_LOSES || (merging && e->fate == PROVISIONAL_WAITS))
+        if (only_winning_writes && e->fate == PROVISIONAL_LOSES)
+            end_earlier_maintenance(p, writes, e, b);
+        if (e->fate == PROVISIONAL_LOSES || (only_winning_writes && e->fate == PROVISIONAL_WAITS))
             continue;
         if (waits && e->fate == PROVISIONAL_WAITS) {
             if (is_committed_id(p, &b.place))
                 break;
             silent = e;
         }
-        if (merging && e->op == CATALOG_REGISTER) {
-            merge_registration(p, g, e, &b, &committed);
+        if (only_winning_writes && e->op == CATALOG_REGISTER) {
+            merge_registration(p, writes, e, &b, &committed);
             renamed |=
                 e->fate == PROVISIONAL_WINS && !span_equal(b.place.service, committed.service);
         } else {
-            apply(p, g, e, &b, merging);
+            apply(p, writes, e, &b, only_winning_writes);
         }
         if (renamed)
-            restore_later_maintenance(p, g, e, b, &committed);
+            restore_later_maintenance(p, writes, e, b, &committed);
     }
     if (silent)
-        hide(p, g, silent);
+        hide(p, writes, silent);
 }
 
 /* ---- merging ---- */
@@ -540,7 +542,7 @@ static void plan(struct provisional *p, struct provisional_instance_writes *g, s
     *out = (struct provisional_merge){ .group = arena_copy(arena, span_of(g->name, g->size)),
                                        .newest = p->stats.newest,
                                        .txn.arena = arena };
-    provisional_replay_instance_writes(p, g, true);
+    provisional_replay_writes_into_overlay(p, g, true);
     g->merge_stamp = p->now.wall_ms;
     g->merged_ms = p->now.clock_ms;
     int64_t check_late_ms = 0;
@@ -589,7 +591,7 @@ void provisional_remove_merged_writes(struct provisional *p, struct span group, 
         return;
     for (size_t i = g->entries.n; i-- > 0;)
         if (g->entries.items[i]->number <= newest)
-            provisional_remove_entry(p, g, i);
+            provisional_remove_pending_write(p, g, i);
     g->waiting_ms = PROVISIONAL_NEVER;
     p->stats.merges++;
     provisional_apply_writes_to_catalog(p, g);

@@ -263,11 +263,11 @@ void catalog_iterate_services(const struct catalog *c, struct span ns, struct ca
     open_walk(in ? &in->services : NULL, out);
 }
 
-const struct catalog_service *catalog_next_service(struct catalog_iterator *w)
+const struct catalog_service *catalog_next_service(struct catalog_iterator *iterator)
 {
     const struct catalog_service *s;
     do
-        s = (const struct catalog_service *)tree_path_next(&w->path);
+        s = (const struct catalog_service *)tree_path_next(&iterator->path);
     while (s && !s->instances.n);
     return s;
 }
@@ -278,9 +278,9 @@ void catalog_iterate_agents(const struct catalog *c, struct span ns, struct cata
     open_walk(in ? &in->agents : NULL, out);
 }
 
-const struct catalog_agent *catalog_next_agent(struct catalog_iterator *w)
+const struct catalog_agent *catalog_next_agent(struct catalog_iterator *iterator)
 {
-    return (const struct catalog_agent *)tree_path_next(&w->path);
+    return (const struct catalog_agent *)tree_path_next(&iterator->path);
 }
 
 /* ---- revisions; an empty store is at revision 1 ---- */

@@ -10,10 +10,10 @@ static const char *const statuses[CATALOG_STATUSES] = { "passing", "warning", "c
 
 static const char *const helds[CATALOG_HELDS] = { "", "unconfirmed", "damped" };
 
-const char *catalog_status_delay_reason_text(enum catalog_status_delay_reason h)
+const char *catalog_status_delay_reason_text(enum catalog_status_delay_reason reason)
 {
-    CHECK(h < CATALOG_HELDS);
-    return helds[h];
+    CHECK(reason < CATALOG_HELDS);
+    return helds[reason];
 }
 
 const char *catalog_status_text(enum catalog_status s)

@@ -263,13 +263,14 @@ static void update_nodes(struct catalog_mirror *m, const struct catalog_chunk_id
             put_node(m->kv, &e, revision, arena);
 }
 
-void catalog_mirror_apply_change(struct catalog_mirror *m, const struct catalog_chunk_id *p,
-                                 struct span old_value, struct span new_value, int64_t revision,
-                                 struct arena *arena)
+void catalog_mirror_apply_remote_region_change(struct catalog_mirror *m,
+                                               const struct catalog_chunk_id *chunk_id,
+                                               struct span old_value, struct span new_value,
+                                               int64_t revision, struct arena *arena)
 {
-    struct kv_put list = { .key = catalog_build_key(CATALOG_LISTS, p->ns, SPAN(""), SPAN(""),
+    struct kv_put list = { .key = catalog_build_key(CATALOG_LISTS, chunk_id->ns, SPAN(""), SPAN(""),
                                                     SPAN(""), arena) };
-    int64_t piece = (int64_t)p->number + 1, behind = revision - 1 - kv_revision(m->kv);
+    int64_t piece = (int64_t)chunk_id->number + 1, behind = revision - 1 - kv_revision(m->kv);
     struct kv_delete_result deleted;
     struct kv_put_result listed;
     const struct kv_change *changes;
@@ -280,15 +281,17 @@ void catalog_mirror_apply_change(struct catalog_mirror *m, const struct catalog_
     CHECK(behind <= 0 || kv_skip(m->kv, behind) == ERR_OK);
     int64_t old = kv_revision(m->kv);
     kv_begin(m->kv, 0, SPAN(""));
-    for (struct decoder f = entries_of(new_value, arena); next_entry(&f, p, &e) && !e.is_node;)
+    for (struct decoder f = entries_of(new_value, arena);
+         next_entry(&f, chunk_id, &e) && !e.is_node;)
         put_entry(m->kv, &e, piece, arena);
-    for (struct decoder f = entries_of(old_value, arena); next_entry(&f, p, &e) && !e.is_node;) {
+    for (struct decoder f = entries_of(old_value, arena);
+         next_entry(&f, chunk_id, &e) && !e.is_node;) {
         const struct kv_version *v = kv_get(m->kv, e.key, old + 1);
         if (v && v->mod_revision <= old && kv_lease(v) == piece)
             CHECK(kv_delete(m->kv, &(struct kv_delete){ .key = e.key }, arena, &deleted) == ERR_OK);
     }
-    update_nodes(m, p, old_value, new_value, old + 1, arena);
-    list.key.len = sizeof(CATALOG_LISTS) - 1 + p->ns.len;
+    update_nodes(m, chunk_id, old_value, new_value, old + 1, arena);
+    list.key.len = sizeof(CATALOG_LISTS) - 1 + chunk_id->ns.len;
     CHECK(kv_put(m->kv, &list, &listed) == ERR_OK);
     kv_end(m->kv, &changes, &n);
     catalog_apply_kv_changes(m->catalog, m->kv, changes, n);
@@ -351,12 +354,12 @@ static struct catalog_region_choice fit_of(const struct catalog_region_query *w,
     return c;
 }
 
-struct catalog_region_choice catalog_choose_region(const struct catalog_region_query *w,
+struct catalog_region_choice catalog_choose_region(const struct catalog_region_query *query,
                                                    const struct span *names, size_t n)
 {
     struct catalog_region_choice best = { .fit = CATALOG_FIT_UNKNOWN };
     for (size_t i = 0; i < n && best.fit != CATALOG_FIT; i++) {
-        struct catalog_region_choice c = fit_of(w, names[i]);
+        struct catalog_region_choice c = fit_of(query, names[i]);
         best = c.fit < best.fit ? c : best;
     }
     return best;

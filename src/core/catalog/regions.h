@@ -55,11 +55,12 @@ void catalog_mirror_open(struct catalog_mirror *m, struct alloc *alloc);
 void catalog_mirror_close(struct catalog_mirror *m);
 /* Updates the local copy of a remote region's catalog after one of that region's published keys
  * changed from `old_value` to `new_value` at the given revision. Either value may be empty.
- * Malformed instances are skipped. Afterwards catalog_get_invalidated_queries reports what
+ * Malformed instances are skipped. Afterwards catalog_get_blocking_queries_to_wake reports what
  * changed. */
-void catalog_mirror_apply_change(struct catalog_mirror *m, const struct catalog_chunk_id *p,
-                                 struct span old_value, struct span new_value, int64_t revision,
-                                 struct arena *arena);
+void catalog_mirror_apply_remote_region_change(struct catalog_mirror *m,
+                                               const struct catalog_chunk_id *chunk_id,
+                                               struct span old_value, struct span new_value,
+                                               int64_t revision, struct arena *arena);
 
 /* ---- choosing a region ---- */
 
@@ -113,5 +114,5 @@ struct catalog_region_choice {
     const struct catalog_service *service; /* the service in the chosen region, or NULL */
 };
 /* Returns the region among `names` that can serve the query best. The first one wins a tie. */
-struct catalog_region_choice catalog_choose_region(const struct catalog_region_query *w,
+struct catalog_region_choice catalog_choose_region(const struct catalog_region_query *query,
                                                    const struct span *names, size_t n);

@@ -71,29 +71,30 @@ static enum err plan_overwrite(const struct catalog_write_context *x, const stru
     return catalog_add_maintenance_to_txn(x, w->record->name, w->id, w->text, out);
 }
 
-enum err catalog_build_write_txn(const struct catalog_write_context *x,
+enum err catalog_build_write_txn(const struct catalog_write_context *context,
                                  const struct catalog_write *w, struct txn *out)
 {
-    if (catalog_write_would_change_other_service(x->catalog, w, x->arena)) {
+    if (catalog_write_would_change_other_service(context->catalog, w, context->arena)) {
         out->n_ops = out->n_compares = 0;
         return ERR_INSTANCE_NOT_FOUND;
     }
     switch (w->op) {
     case CATALOG_REGISTER:
-        return w->anew ? plan_overwrite(x, w, out)
-                       : catalog_build_register_txn(x, w->id, w->record, w->replace, out);
+        return w->anew ? plan_overwrite(context, w, out)
+                       : catalog_build_register_txn(context, w->id, w->record, w->replace, out);
     case CATALOG_PUT:
-        return catalog_build_register_external_txn(x, w->id, w->record, w->check, w->n_checks, out);
+        return catalog_build_register_external_txn(context, w->id, w->record, w->check, w->n_checks,
+                                                   out);
     case CATALOG_DEREGISTER:
-        return catalog_build_deregister_txn(x, w->id, out);
+        return catalog_build_deregister_txn(context, w->id, out);
     case CATALOG_MAINTAIN:
-        return catalog_build_set_maintenance_txn(x, w->id, w->on, w->text, out);
+        return catalog_build_set_maintenance_txn(context, w->id, w->on, w->text, out);
     case CATALOG_CHECK_ADD:
-        return catalog_build_add_check_txn(x, w->id, w->check, out);
+        return catalog_build_add_check_txn(context, w->id, w->check, out);
     case CATALOG_CHECK_REMOVE:
-        return catalog_build_remove_check_txn(x, w->check_id, out);
+        return catalog_build_remove_check_txn(context, w->check_id, out);
     case CATALOG_CHECK_UPDATE:
-        return plan_check_update(x, w, out);
+        return plan_check_update(context, w, out);
     }
     UNREACHABLE("an operation of the registry");
 }

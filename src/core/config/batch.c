@@ -122,8 +122,8 @@ int64_t batch_next_id(const struct config_callbacks *callbacks, const struct kv 
     return id;
 }
 
-struct span batch_scope_of_change_set(const struct change_set *c, const struct kv *kv,
-                                      struct arena *arena)
+struct span batch_get_change_set_key_prefix(const struct change_set *c, const struct kv *kv,
+                                            struct arena *arena)
 {
     struct batch undone;
     if (c->import)
@@ -133,10 +133,10 @@ struct span batch_scope_of_change_set(const struct change_set *c, const struct k
     return c->n_scopes == 1 ? c->scopes[0] : SPAN_NONE;
 }
 
-int64_t batch_find_overlapping(const struct change_set *c, const struct kv *kv, int64_t revision,
-                               struct arena *arena)
+int64_t batch_find_id_with_overlapping_keys(const struct change_set *c, const struct kv *kv,
+                                            int64_t revision, struct arena *arena)
 {
-    struct span scope = batch_scope_of_change_set(c, kv, arena);
+    struct span scope = batch_get_change_set_key_prefix(c, kv, arena);
     struct batch *all = ARENA_ARRAY(arena, struct batch, 2 * BATCHES_KEPT);
     size_t n = c->dry_run ? 0 : batch_list(kv, 0, 2 * BATCHES_KEPT, arena, all);
     for (const struct batch *b = all; b < all + n; b++) {
@@ -171,9 +171,9 @@ bool batch_plan_is_outdated(const struct change_set *c, const struct kv *kv, int
 {
     const struct kv_version *fence = kv_get(kv, keys_prefix(KEYS_FENCE), 0);
     struct kv_cursor cursor = { .revision = revision + 1 };
-    struct span scope = batch_scope_of_change_set(c, kv, arena);
+    struct span scope = batch_get_change_set_key_prefix(c, kv, arena);
     struct kv_change put;
-    if (batch_find_overlapping(c, kv, revision, arena))
+    if (batch_find_id_with_overlapping_keys(c, kv, revision, arena))
         return true;
     if (c->dry_run || !fence || fence->mod_revision <= revision)
         return false;
@@ -226,7 +226,8 @@ static void build_txn(struct arena *arena, struct kv_compare compare, const stru
     *out = (struct kv_txn){ .compares = one, .n_compares = 1, .success = ops, .n_success = n };
 }
 
-void batch_build_txn_to_store_header(const struct batch *b, struct arena *arena, struct kv_txn *out)
+void batch_build_txn_to_store_main_record(const struct batch *b, struct arena *arena,
+                                          struct kv_txn *out)
 {
     struct kv_op *op = ARENA_NEW(arena, struct kv_op);
     struct span key = key_of(BATCH_HEAD, b->id, -1, arena);
@@ -240,7 +241,7 @@ void batch_build_txn_to_start(const struct batch *b, const struct kv *kv, struct
 {
     struct kv_range heads = batch_key_range(BATCH_HEAD, 0, arena);
     struct kv_compare *compares = ARENA_ARRAY(arena, struct kv_compare, 2);
-    batch_build_txn_to_store_header(b, arena, out);
+    batch_build_txn_to_store_main_record(b, arena, out);
     compares[0] = out->compares[0];
     compares[1] = fence_build_range_unchanged_compare(kv, heads.key, heads.range_end);
     out->compares = compares;

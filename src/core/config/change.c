@@ -233,8 +233,8 @@ void change_set_drop_noops(struct change_set *c, const struct kv *kv, struct are
     drop_unchanged(c, kv, REWRITE_NEVER, arena);
 }
 
-void change_set_drop_noops_for_publish(struct change_set *c, const struct kv *kv,
-                                       struct arena *arena)
+void change_set_drop_noops_unless_rollout_ends(struct change_set *c, const struct kv *kv,
+                                               struct arena *arena)
 {
     drop_unchanged(c, kv, REWRITE_FOR_ROLLOUTS, arena);
 }
@@ -255,17 +255,19 @@ static const char *too_many_changes_message(const struct change_set *c, struct a
                         c->n, CHANGES_MAX, CHANGES_MAX / 2);
 }
 
-size_t change_append_kv_ops(const struct change_set *c, const struct change *x, struct arena *arena,
-                            struct kv_op *ops)
+size_t change_append_kv_ops(const struct change_set *c, const struct change *change,
+                            struct arena *arena, struct kv_op *ops)
 {
     size_t n = 0;
-    ops[n++] = x->deletes
-                   ? (struct kv_op){ .type = KV_OP_DELETE, .del = { .key = x->key } }
-                   : (struct kv_op){ .type = KV_OP_PUT,
-                                     .put = { .key = x->key, .value = x->value, .type = x->type } };
+    ops[n++] = change->deletes
+                   ? (struct kv_op){ .type = KV_OP_DELETE, .del = { .key = change->key } }
+                   : (struct kv_op){
+                         .type = KV_OP_PUT,
+                         .put = { .key = change->key, .value = change->value, .type = change->type }
+                     };
     if (!c->log.len)
         return n;
-    ops[n++] = change_log_build_put_op(x->key, c->log, arena);
+    ops[n++] = change_log_build_put_op(change->key, c->log, arena);
     return n;
 }
 

@@ -41,14 +41,15 @@ static void read_config(struct change_parser *r)
 }
 
 const char *change_parse_flag(struct span name, const struct jdoc *value, struct arena *arena,
-                              struct change *x)
+                              struct change *change)
 {
     const char *at, *detail = "is missing";
-    if (!value || !config_value_from_json(value, NULL, arena, &x->value, &x->type, &at, &detail))
+    if (!value ||
+        !config_value_from_json(value, NULL, arena, &change->value, &change->type, &at, &detail))
         return detail;
     char *why = arena_alloc(arena, FLAG_WHY_MAX);
-    x->type = KV_JSON;
-    enum err e = flag_validate(name, x->value, arena, why);
+    change->type = KV_JSON;
+    enum err e = flag_validate(name, change->value, arena, why);
     return e == ERR_OK ? NULL : e == ERR_BODY_TOO_LARGE ? err_native_text(e) : why;
 }
 
@@ -248,7 +249,7 @@ static void read_item(struct change_parser *r)
         k->read(r);
 }
 
-bool change_item_targets_service(const struct jdoc *item)
+bool change_item_is_service_registry_write(const struct jdoc *item)
 {
     struct span kind = jdoc_get_text(item, "kind");
     return span_is(kind, CHANGE_REGISTER) || span_is(kind, CHANGE_DEREGISTER) ||
@@ -261,7 +262,7 @@ void change_set_parse_items(struct change_set *c, struct arena *arena)
     c->n_faults = 0;
     for (size_t i = 0; i < c->list->n; i++) {
         struct change_parser r = { .c = c, .arena = arena, .item = &c->list->items[i], .at = i };
-        if (c->services && change_item_targets_service(r.item))
+        if (c->services && change_item_is_service_registry_write(r.item))
             continue;
         if (r.item->type != JDOC_OBJECT) {
             add_field_error(&r, NULL, "must be an object");

@@ -248,7 +248,7 @@ static void on_guard_error(void *context, struct span pointer, const char *why)
 static void check_leases(struct validator *c, const struct guard *g, struct span guard_key)
 {
     struct span name = span_from(guard_key, keys_prefix(KEYS_GUARD).len);
-    struct span key = guard_find_leased_dependency(c->world, c->kv, g, name, c->scratch);
+    struct span key = guard_find_dependency_on_leased_key(c->world, c->kv, g, name, c->scratch);
     struct request read = { .type = REQUEST_RANGE, .range = { .key = key } };
     if (!key.len)
         return;
@@ -486,7 +486,7 @@ static void enforce_schemas(struct validator *c, const struct impact_value *v)
         impact_charge_work_budget(&c->impact, IMPACT_LOOKUP_COST);
         if (!rule || batch_has_checked(c, rule, source))
             continue;
-        if (schema_author_is_restricted_caller(&c->impact, rule) &&
+        if (schema_is_by_caller_with_limited_read(&c->impact, rule) &&
             schema_validation_would_leak_value(&c->impact, v, c->scratch))
             refuse_schema_author(c, v);
         else if (v->change)
@@ -501,7 +501,7 @@ static void check_new_leases(struct validator *c, size_t from, size_t to)
                           .txn = c->impact.txn,
                           .arena = &c->kept,
                           .ignore_values = true };
-    impact_compute(&all, from, to);
+    impact_find_values_affected_by_txn(&all, from, to);
     for (const struct impact_value *v = all.values; v && !all.over; v = v->next) {
         struct guard_iterator w = { .impact = &all, .value = v, .arena = c->scratch };
         bool refuses = false;
@@ -592,7 +592,7 @@ static void on_staged_config(void *context, const struct staged_config *x)
         const struct schema *schema = rule ? get_schema(c, rule) : NULL;
         if (!schema)
             continue;
-        if (x->hidden && schema_author_is_restricted_caller(&c->impact, rule))
+        if (x->hidden && schema_is_by_caller_with_limited_read(&c->impact, rule))
             refuse_schema_author(c, x->value);
         else if (is_invalid(c, schema, x->read[IMPACT_AFTER]) &&
                  (before != ERR_OK || !is_invalid(c, schema, x->read[IMPACT_BEFORE])))
@@ -616,12 +616,12 @@ static void check_new_rollouts(struct validator *c, size_t from, size_t to)
                           .rollouts = other_rollouts(c) };
     if (!all.rollouts->n)
         return;
-    impact_compute(&all, from, to);
+    impact_find_values_affected_by_txn(&all, from, to);
     for (const struct impact_value *v = all.values; v && !all.over; v = v->next) {
         struct guard_iterator w = { .impact = &all, .value = v, .arena = c->scratch };
         bool guarded = find_review_guard(&w);
         const struct rollout *r =
-            guarded ? impact_find_rollout_changing_dependency(&all, v, c->scratch) : NULL;
+            guarded ? impact_find_rollout_of_new_dependency(&all, v, c->scratch) : NULL;
         const struct rollout *hidden = NULL;
         if (guarded && c->err == ERR_OK && !(c->consent->rollout && c->consent->accepted))
             hidden = impact_find_conflicting_rollout(&c->impact, &all, v, c->scratch);
@@ -636,11 +636,11 @@ static void check_new_rollouts(struct validator *c, size_t from, size_t to)
         arena_reset(c->scratch);
     }
     if (c->guards)
-        impact_for_each_value_changed_via_rollout(&all, on_staged_reader, c);
+        impact_visit_changes_for_rollout_clients(&all, on_staged_reader, c);
     const struct rollout *user = impact_find_rollout_broken_by_write(&all, c->scratch);
     if (user && !c->consent->forced)
         add_staged_error(c, ERR_ROLLOUT_OVERLAPS, user, "a flag's shared rule would fail");
-    impact_for_each_config_shared_with_rollout(&c->impact, &all, on_staged_config, c);
+    impact_visit_write_and_rollout_dependents(&c->impact, &all, on_staged_config, c);
 }
 
 static bool must_check_rollouts(const struct validator *c)
@@ -663,7 +663,7 @@ static void check_impact(struct validator *c, size_t from, size_t to)
     struct impact *m = &c->impact;
     if (c->guards || c->schemas) {
         m->seen = c->world->guards_11 ? c->resolving.seen : NULL;
-        impact_compute(m, from, to);
+        impact_find_values_affected_by_txn(m, from, to);
     }
     for (const struct impact_value *v = m->values; v && !m->over; v = v->next) {
         struct guard_iterator w = { .impact = m, .value = v, .arena = c->scratch };
@@ -708,7 +708,7 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
 {
     size_t n = txn->n_compares, fixed = CONFIG_RULE_COMPARES, more = 0;
     bool fenced = c->world->guards_11 && (c->guards || c->schemas);
-    bool links = prerequisite_checker_needs_fence_key(c->prerequisites);
+    bool links = prerequisite_write_must_put_fence_key(c->prerequisites);
     struct kv_compare ranges[CONFIG_RULE_COMPARES + 1 + PARENT_COMPARES_MAX];
     ranges[0] = config_build_prefix_unchanged_compare(c->kv, KEYS_SCHEMA);
     ranges[1] = config_build_prefix_unchanged_compare(c->kv, KEYS_GUARD);
@@ -771,7 +771,7 @@ static void check_active_rollout(struct validator *c, const struct kv_op *op, st
         return;
     if (meant->now && rollout_caller_may_bypass(r, key, c->world, c->kv, c->scratch))
         return;
-    rollout_split_key(key, &f.environment, &f.key);
+    rollout_parse_key_environment_and_name(key, &f.environment, &f.key);
     f.message = arena_format_span(
         c->arena, "rollout %lld is changing it%s", (long long)r->id,
         meant->now ? ", and a guard requires that rollout; now=true needs the verb approve" : "");

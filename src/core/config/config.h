@@ -76,8 +76,9 @@ size_t environment_load_ancestry(const struct kv *kv, struct span name, int64_t 
                                  struct arena *arena, struct span *out);
 /* True if the records of these environments can still be read at `revision`; false if they have
  * been compacted. */
-bool environment_ancestry_is_uncompacted(const struct kv *kv, int64_t revision, struct arena *arena,
-                                         const struct span *chain, size_t n);
+bool environment_ancestry_readable_at_revision(const struct kv *kv, int64_t revision,
+                                               struct arena *arena, const struct span *chain,
+                                               size_t n);
 /* Fills out with the environment and its current ancestors, nearest first, and returns their
  * number. core/flagset needs this signature. */
 size_t environment_load_current_ancestry(const struct kv *kv, struct span name, struct arena *arena,
@@ -470,12 +471,12 @@ struct span change_format_json_pointer(const struct change_set *c, size_t index,
 /* Parses c->list into items. Invalid items are recorded as errors, which are reported after the
  * keys have been read. */
 void change_set_parse_items(struct change_set *c, struct arena *arena);
-/* The values of "kind" that change the service registry; change_item_targets_service tests for
- * them. */
+/* The values of "kind" that change the service registry; change_item_is_service_registry_write
+ * tests for them. */
 #define CHANGE_REGISTER "register"
 #define CHANGE_DEREGISTER "deregister"
 #define CHANGE_MAINTENANCE "maintenance"
-bool change_item_targets_service(const struct jdoc *item);
+bool change_item_is_service_registry_write(const struct jdoc *item);
 enum err change_set_plan_from_request_items(struct change_set *c, const struct kv *kv,
                                             struct arena *arena) MUST_CHECK;
 enum err change_set_plan_rollback(struct change_set *c, const struct kv *kv,
@@ -536,7 +537,7 @@ enum err change_set_plan_import(struct change_set *c, const struct kv *kv,
 struct span import_get_target_key_prefix(const struct change_set *c, struct arena *arena);
 /* True if an import in the mode "replace" must not delete this name, which is relative to the
  * import's prefix. */
-bool import_key_is_protected_from_deletion(const struct import *m, struct span name);
+bool import_key_is_protected_from_deletion(const struct import *import, struct span name);
 /* Converts the file to items sorted by key, without reading the store. */
 void import_convert_to_changes(struct change_set *c, struct arena *arena);
 
@@ -604,31 +605,32 @@ size_t batch_list(const struct kv *kv, int64_t before, size_t limit, struct aren
 int64_t batch_next_id(const struct config_callbacks *callbacks, const struct kv *kv,
                       struct arena *arena);
 /* Returns the key prefix that an import, an undo or the rollback of a prefix works on. */
-struct span batch_scope_of_change_set(const struct change_set *c, const struct kv *kv,
-                                      struct arena *arena);
+struct span batch_get_change_set_key_prefix(const struct change_set *c, const struct kv *kv,
+                                            struct arena *arena);
 /* Returns the ID of a batch that works on some of the same keys as `c`, and is still running or
  * ended after `revision`. Returns 0 if there is none, or if `c` is a dry run. */
-int64_t batch_find_overlapping(const struct change_set *c, const struct kv *kv, int64_t revision,
-                               struct arena *arena);
+int64_t batch_find_id_with_overlapping_keys(const struct change_set *c, const struct kv *kv,
+                                            int64_t revision, struct arena *arena);
 /* True if another import, rollback or undo may have written some of the same keys as `c` after
  * `revision`, or is writing them now. Always false for a dry run. */
 bool batch_plan_is_outdated(const struct change_set *c, const struct kv *kv, int64_t revision,
                             struct arena *arena);
 /* Makes the transaction fail if "confman/fence" is put before it is applied (see fence.c). */
-void fence_add_compare(const struct kv *kv, struct kv_txn *txn, struct arena *arena);
+void fence_key_require_unchanged_in_txn(const struct kv *kv, struct kv_txn *txn,
+                                        struct arena *arena);
 /* Appends the put of "confman/fence" that marks an import, rollback or undo. */
-void fence_add_put(struct kv_txn *txn, struct arena *arena);
+void fence_key_add_put_to_txn(struct kv_txn *txn, struct arena *arena);
 /* Returns the number of changes still to be written. */
 int64_t batch_changes_remaining(const struct kv *kv, int64_t id, struct arena *arena);
 struct span batch_state_name(enum batch_state state);
 
 /* Builds the transaction that stores b as the batch's main record. It succeeds only if the stored
  * record is still b->head, or is absent if b->head is NULL. */
-void batch_build_txn_to_store_header(const struct batch *b, struct arena *arena,
-                                     struct kv_txn *out);
-/* Like batch_build_txn_to_store_header, but the transaction also fails if another batch starts or
- * changes its state first. The caller's check with batch_find_overlapping would then be
- * outdated. */
+void batch_build_txn_to_store_main_record(const struct batch *b, struct arena *arena,
+                                          struct kv_txn *out);
+/* Like batch_build_txn_to_store_main_record, but the transaction also fails if another batch starts
+ * or changes its state first. The caller's check with batch_find_id_with_overlapping_keys would
+ * then be outdated. */
 void batch_build_txn_to_start(const struct batch *b, const struct kv *kv, struct arena *arena,
                               struct kv_txn *out);
 /* Builds the transaction that stores the leading items as the batch's next step, and returns how
@@ -656,15 +658,15 @@ struct batch_planner *batch_planner_open(struct change_set *c, struct arena *are
 /* Plans about `budget` more keys and sets *more if work remains. Errors: those of change_set.plan;
  * ERR_CHANGES beyond BATCH_CHANGES_MAX changes; ERR_CONFLICT if a key to undo was changed since and
  * the undo is not forced. The details are in the change set's faults. */
-enum err batch_planner_plan_next_keys(struct batch_planner *g, const struct kv *kv, size_t budget,
-                                      bool *more) MUST_CHECK;
+enum err batch_planner_plan_next_keys(struct batch_planner *planner, const struct kv *kv,
+                                      size_t budget, bool *more) MUST_CHECK;
 /* Sorts the items. This is slow but does not read the store, so it can run on another thread. */
-void batch_planner_sort_changes(struct batch_planner *g);
+void batch_planner_sort_changes(struct batch_planner *planner);
 /* Validates `budget` more items, each as if the whole set were applied, and sets *more if items
  * remain. Returns the errors of config_validate_txn and of the permits callback. */
-enum err batch_planner_validate(struct batch_planner *g, const struct kv *kv, size_t budget,
+enum err batch_planner_validate(struct batch_planner *planner, const struct kv *kv, size_t budget,
                                 struct config_errors *errors, bool *more) MUST_CHECK;
-void batch_planner_close(struct batch_planner *g);
+void batch_planner_close(struct batch_planner *planner);
 
 /* ---- validating a write ---- */
 
@@ -723,7 +725,7 @@ void change_set_write_impact_json(struct jsonw *w, const struct change_set *c, c
 
 /* True if a raw (key-value API) write touches a config, flag or environment. The check is cheap for
  * writes to other keys: it costs one comparison. */
-bool guard_can_apply_to_raw_write(const struct kv *kv, const struct request *r);
+bool guard_raw_write_touches_guardable_key(const struct kv *kv, const struct request *r);
 /*
  * True if a raw (key-value API) write touches a config, flag or environment, and some guard has
  * "refuse_raw" set.
@@ -870,9 +872,9 @@ enum err draft_authorize_key(const struct config_callbacks *callbacks, const str
 /* Says whether the caller can approve the waves of a rollout of this key. The result is
  * WAVES_UNGUARDED if no guard requires a rollout for the key. */
 enum wave_approval { WAVES_UNGUARDED, WAVES_ALLOWED, WAVES_REFUSED };
-enum wave_approval rollout_get_wave_approval_permission(const struct config_callbacks *callbacks,
-                                                        const struct kv *kv, struct span key,
-                                                        struct arena *arena);
+enum wave_approval rollout_check_caller_may_approve_waves(const struct config_callbacks *callbacks,
+                                                          const struct kv *kv, struct span key,
+                                                          struct arena *arena);
 /* True if the caller's approval would count for a draft that changes only this key. */
 bool draft_caller_is_valid_approver_for_key(const struct config_callbacks *callbacks,
                                             const struct kv *kv, struct span key,

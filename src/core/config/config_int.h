@@ -52,7 +52,7 @@ struct rule_iterator {
     struct span key, name; /* name is set by config_rule_iterator_next */
     bool begun, over;
 };
-bool config_rule_iterator_next(struct rule_iterator *w);
+bool config_rule_iterator_next(struct rule_iterator *iterator);
 /* Returns the rule with this name, or NULL. kind is KEYS_SCHEMA or KEYS_GUARD. */
 const struct kv_version *config_rule_find(const struct kv *kv, enum keys_prefix_id kind,
                                           struct span name, struct arena *arena);
@@ -270,15 +270,15 @@ bool change_would_end_active_rollout(const struct change_set *c, struct span key
 struct change_set *draft_find_scheduled_flags(const struct kv *kv, struct arena *arena);
 /* Like change_set_drop_noops, but keeps a change with an unchanged value if writing it ends a
  * rollout. */
-void change_set_drop_noops_for_publish(struct change_set *c, const struct kv *kv,
-                                       struct arena *arena);
+void change_set_drop_noops_unless_rollout_ends(struct change_set *c, const struct kv *kv,
+                                               struct arena *arena);
 /* Builds the transaction, unless the set has errors, is empty or is too large.
  * Call change_set_drop_noops first. */
 void change_set_build_txn(struct change_set *c, struct arena *arena, struct change_outcome *out);
 /* Appends the operation for one change to ops, and another for the change log if there is one.
  * Returns the number of operations. */
-size_t change_append_kv_ops(const struct change_set *c, const struct change *x, struct arena *arena,
-                            struct kv_op *ops);
+size_t change_append_kv_ops(const struct change_set *c, const struct change *change,
+                            struct arena *arena, struct kv_op *ops);
 void outcome_set_error(struct change_outcome *out, enum err e, const char *detail);
 
 /* ---- draft.c, draft_permissions.c: authorization returns the errors of machine_permits ---- */
@@ -337,7 +337,7 @@ bool batch_for_each_written_key(const struct kv_version *completed_step,
 /* Validates a flag definition and stores it as the value of x. Returns an error message, or
  * NULL. */
 const char *change_parse_flag(struct span name, const struct jdoc *value, struct arena *arena,
-                              struct change *x);
+                              struct change *change);
 /* Validates the rules shared by an environment's flags. Returns an error message, or NULL. */
 const char *flagset_validation_error(struct span text, struct arena *arena);
 const char *flag_name_validation_error(struct span name);
@@ -349,8 +349,8 @@ struct span flag_build_store_key(enum keys_prefix_id keys, struct span environme
 
 /* If the imported value of change x equals the stored value, keeps the stored type and number
  * formatting, so that importing a file twice changes nothing. */
-void import_keep_stored_value_if_equal(const struct import *m, const struct kv *kv,
-                                       struct change *x, struct arena *arena);
+void import_keep_stored_value_if_equal(const struct import *import, const struct kv *kv,
+                                       struct change *change, struct arena *arena);
 
 /* ---- check.c: incremental validation, a limited number of changes per step ---- */
 

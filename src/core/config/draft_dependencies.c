@@ -549,7 +549,7 @@ static bool may_depend_on_write(struct staged_search *s, const struct kv_txn *st
         const struct kv_op *op = &staged->success[i];
         struct span environment, name;
         if (op->type == KV_OP_DELETE) {
-            rollout_split_key(op->del.key, &environment, &name);
+            rollout_parse_key_environment_and_name(op->del.key, &environment, &name);
             s->named = map_get(&s->names, hash_bytes(name, 0)) != NULL;
         } else if (span_starts(op->put.key, keys_prefix(KEYS_FLAG))) {
             s->named = s->rules.n && link_flag_may_refer(op->put.value);
@@ -557,7 +557,7 @@ static bool may_depend_on_write(struct staged_search *s, const struct kv_txn *st
             /* The new value depends on the configs that it refers to. For Spring clients it also
              * depends on the ancestors' configs of the same name, which supply any property that it
              * lacks. Check whether the write affects either. */
-            rollout_split_key(op->put.key, &environment, &name);
+            rollout_parse_key_environment_and_name(op->put.key, &environment, &name);
             s->named = map_get(&s->names, hash_bytes(name, 0)) != NULL;
             config_for_each_reference(op->put.value, op->put.type, arena, on_staged_reference, s);
         }
@@ -627,7 +627,7 @@ static void search_rollout(struct staged_search *s, const struct rollout *r, str
         !may_depend_on_write(s, &staged, arena))
         return;
     m.work = s->write->work;
-    impact_compute(&m, 0, staged.n_success);
+    impact_find_values_affected_by_txn(&m, 0, staged.n_success);
     for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++) {
         sides[side] = (struct closure){ .impact = &m, .side = side, .any_guard = true };
         build_closure(&sides[side]);
@@ -645,20 +645,21 @@ static void search_rollout(struct staged_search *s, const struct rollout *r, str
     s->write->over = m.over;
 }
 
-void impact_for_each_value_changed_via_rollout(struct impact *write, staged_reader_callback *visit,
-                                               void *context)
+void impact_visit_changes_for_rollout_clients(struct impact *write_impact,
+                                              staged_reader_callback *visit, void *context)
 {
-    struct staged_search s = { .write = write, .visit = visit, .context = context };
+    struct staged_search s = { .write = write_impact, .visit = visit, .context = context };
     struct arena arena;
-    CHECK(write->ignore_values);
-    if (!write->rollouts || !write->rollouts->n)
+    CHECK(write_impact->ignore_values);
+    if (!write_impact->rollouts || !write_impact->rollouts->n)
         return;
-    map_open(&s.names, write->arena->alloc);
-    map_open(&s.rules, write->arena->alloc);
-    arena_open(&arena, write->arena->alloc);
+    map_open(&s.names, write_impact->arena->alloc);
+    map_open(&s.rules, write_impact->arena->alloc);
+    arena_open(&arena, write_impact->arena->alloc);
     index_write(&s);
-    for (size_t i = 0; i < write->rollouts->n && (s.names.n || s.rules.n) && !write->over; i++) {
-        search_rollout(&s, write->rollouts->items[i], &arena);
+    for (size_t i = 0;
+         i < write_impact->rollouts->n && (s.names.n || s.rules.n) && !write_impact->over; i++) {
+        search_rollout(&s, write_impact->rollouts->items[i], &arena);
         arena_reset(&arena);
     }
     arena_close(&arena);

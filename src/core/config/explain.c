@@ -12,7 +12,7 @@ enum err draft_authorize_key(const struct config_callbacks *callbacks, const str
     if (e != ERR_OK)
         return e;
     if (verb == DRAFT_APPROVE &&
-        rollout_get_wave_approval_permission(callbacks, kv, key, arena) == WAVES_ALLOWED)
+        rollout_check_caller_may_approve_waves(callbacks, kv, key, arena) == WAVES_ALLOWED)
         return ERR_OK;
     if (verb == DRAFT_APPROVE)
         return draft_authorize_reviewer(&c, kv, arena);
@@ -31,9 +31,9 @@ bool draft_caller_is_valid_approver_for_key(const struct config_callbacks *callb
     return !demands.over && draft_authorize_review_of_all_keys(&demands.keys, SPAN_NONE) == ERR_OK;
 }
 
-enum wave_approval rollout_get_wave_approval_permission(const struct config_callbacks *callbacks,
-                                                        const struct kv *kv, struct span key,
-                                                        struct arena *arena)
+enum wave_approval rollout_check_caller_may_approve_waves(const struct config_callbacks *callbacks,
+                                                          const struct kv *kv, struct span key,
+                                                          struct arena *arena)
 {
     struct change_set c = { .world = callbacks };
     *change_set_add_item(&c, arena) = (struct change){ .key = key };
@@ -54,7 +54,7 @@ bool guard_forbids_raw_write(const struct config_callbacks *callbacks, const str
     struct impact m = {
         .world = callbacks, .kv = kv, .txn = &txn, .arena = arena, .ignore_values = true
     };
-    impact_compute(&m, 0, 1);
+    impact_find_values_affected_by_txn(&m, 0, 1);
     for (const struct impact_value *v = m.values; v; v = v->next) {
         struct guard_iterator w = { .impact = &m, .value = v, .arena = arena };
         while (guard_walk_next(&w))

@@ -84,7 +84,8 @@ static struct kv_compare fence_unchanged(const struct kv *kv)
     return key_unchanged(keys_prefix(KEYS_FENCE), fence ? fence->mod_revision : 0);
 }
 
-void fence_add_compare(const struct kv *kv, struct kv_txn *txn, struct arena *arena)
+void fence_key_require_unchanged_in_txn(const struct kv *kv, struct kv_txn *txn,
+                                        struct arena *arena)
 {
     struct kv_compare *all = ARENA_ARRAY(arena, struct kv_compare, txn->n_compares + 1);
     if (txn->n_compares)
@@ -103,7 +104,7 @@ static void append_put(struct kv_txn *txn, enum kv_type type, struct arena *aren
     txn->success = ops;
 }
 
-void fence_add_put(struct kv_txn *txn, struct arena *arena)
+void fence_key_add_put_to_txn(struct kv_txn *txn, struct arena *arena)
 {
     append_put(txn, FENCE_IMPORT_TYPE, arena);
 }

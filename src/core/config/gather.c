@@ -36,12 +36,12 @@ struct batch_planner *batch_planner_open(struct change_set *c, struct arena *are
     return g;
 }
 
-void batch_planner_close(struct batch_planner *g)
+void batch_planner_close(struct batch_planner *planner)
 {
-    if (g->review)
-        config_validator_close(g->review);
-    arena_close(&g->scratch);
-    buf_close(&g->place);
+    if (planner->review)
+        config_validator_close(planner->review);
+    arena_close(&planner->scratch);
+    buf_close(&planner->place);
 }
 
 static void set_cursor(struct batch_planner *g, struct span key)
@@ -305,23 +305,25 @@ static bool undo_step(struct batch_planner *g)
 
 /* ---- running the steps ---- */
 
-enum err batch_planner_plan_next_keys(struct batch_planner *g, const struct kv *kv, size_t budget,
-                                      bool *more)
+enum err batch_planner_plan_next_keys(struct batch_planner *planner, const struct kv *kv,
+                                      size_t budget, bool *more)
 {
-    const struct change_set *c = g->c;
-    g->kv = kv;
-    g->err = ERR_OK;
-    *more = c->import ? import_step(g, budget) : c->undoes ? undo_step(g) : rollback_step(g);
-    arena_reset(&g->scratch);
-    if (g->err == ERR_OK && c->n_faults == CHANGE_FAULTS_MAX)
+    const struct change_set *c = planner->c;
+    planner->kv = kv;
+    planner->err = ERR_OK;
+    *more = c->import   ? import_step(planner, budget)
+            : c->undoes ? undo_step(planner)
+                        : rollback_step(planner);
+    arena_reset(&planner->scratch);
+    if (planner->err == ERR_OK && c->n_faults == CHANGE_FAULTS_MAX)
         *more = false;
-    bool many = c->n - c->unchanged > BATCH_CHANGES_MAX || g->bytes > BATCH_BYTES_MAX;
-    return g->err == ERR_OK && many ? ERR_CHANGES : g->err;
+    bool many = c->n - c->unchanged > BATCH_CHANGES_MAX || planner->bytes > BATCH_BYTES_MAX;
+    return planner->err == ERR_OK && many ? ERR_CHANGES : planner->err;
 }
 
-void batch_planner_sort_changes(struct batch_planner *g)
+void batch_planner_sort_changes(struct batch_planner *planner)
 {
-    struct change_set *c = g->c;
+    struct change_set *c = planner->c;
     /* Build the operations with an empty change set, so that no puts of change log messages are
      * added. The operations are used only for validation. */
     const struct change_set plain = { .n = 0 };
@@ -330,12 +332,12 @@ void batch_planner_sort_changes(struct batch_planner *g)
         if (!c->items[i].same)
             c->items[kept++] = c->items[i];
     c->n = kept;
-    change_set_sort_by_key(c, g->arena);
-    struct kv_op *ops = ARENA_ARRAY(g->arena, struct kv_op, c->n + 1);
+    change_set_sort_by_key(c, planner->arena);
+    struct kv_op *ops = ARENA_ARRAY(planner->arena, struct kv_op, c->n + 1);
     for (size_t i = 0; i < c->n; i++)
-        (void)change_append_kv_ops(&plain, &c->items[i], g->arena, &ops[i]);
-    g->all = (struct kv_txn){ .success = ops, .n_success = c->n };
-    g->at = 0;
+        (void)change_append_kv_ops(&plain, &c->items[i], planner->arena, &ops[i]);
+    planner->all = (struct kv_txn){ .success = ops, .n_success = c->n };
+    planner->at = 0;
 }
 
 /* Authorizes the next `budget` operations. This runs before schema validation, so that an
@@ -360,15 +362,16 @@ static enum err authorize_step(const struct batch_planner *g, size_t budget)
     return e;
 }
 
-enum err batch_planner_validate(struct batch_planner *g, const struct kv *kv, size_t budget,
+enum err batch_planner_validate(struct batch_planner *planner, const struct kv *kv, size_t budget,
                                 struct config_errors *errors, bool *more)
 {
-    enum err e = authorize_step(g, budget);
+    enum err e = authorize_step(planner, budget);
     *more = false;
     if (e != ERR_OK)
         return e;
-    if (!g->review)
-        g->review = config_validator_open(g->c->world, g->c->consent, &g->all, g->arena, errors);
-    g->at += budget;
-    return config_validator_check_next_changes(g->review, kv, budget, more);
+    if (!planner->review)
+        planner->review = config_validator_open(planner->c->world, planner->c->consent,
+                                                &planner->all, planner->arena, errors);
+    planner->at += budget;
+    return config_validator_check_next_changes(planner->review, kv, budget, more);
 }

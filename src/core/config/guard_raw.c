@@ -109,7 +109,7 @@ static void add_request(struct raw_write *w, const struct request *r)
         add_txn(w, &r->txn);
 }
 
-bool guard_can_apply_to_raw_write(const struct kv *kv, const struct request *r)
+bool guard_raw_write_touches_guardable_key(const struct kv *kv, const struct request *r)
 {
     struct raw_write w = { .kv = kv };
     add_request(&w, r);
@@ -119,7 +119,7 @@ bool guard_can_apply_to_raw_write(const struct kv *kv, const struct request *r)
 bool guard_raw_write_needs_check(const struct links *references, const struct kv *kv,
                                  const struct request *r)
 {
-    return guard_can_apply_to_raw_write(kv, r) && links_guard_may_refuse_raw(references);
+    return guard_raw_write_touches_guardable_key(kv, r) && links_guard_may_refuse_raw(references);
 }
 
 /* Combines the writes from all branches of an etcd transaction into one list, sorted by key, with
@@ -165,9 +165,10 @@ static enum guard_raw_verdict check_value(struct impact *m, const struct impact_
     while (guard_walk_next(&w)) {
         if (!w.guard.refuse_raw)
             continue;
-        bool may = keys_permission_to_key_range(KEYS_OVERRIDE, impact_value_key(v, m->arena),
-                                                SPAN_NONE, UINT32_MAX, &from, &to) &&
-                   may_override(m->world, from.key, SPAN_NONE);
+        bool may =
+            keys_reserved_range_granting_permission(KEYS_OVERRIDE, impact_value_key(v, m->arena),
+                                                    SPAN_NONE, UINT32_MAX, &from, &to) &&
+            may_override(m->world, from.key, SPAN_NONE);
         return may ? GUARD_RAW_OVERRIDDEN : GUARD_RAW_REFUSED;
     }
     return GUARD_RAW_ALLOWED;
@@ -198,14 +199,14 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *call
     m.seen = fence ? &seen : NULL;
     m.rollouts = callbacks->rollouts ? rollout_active_set(callbacks->rollouts) : NULL;
     if (!w.over)
-        impact_compute(&m, 0, txn.n_success);
+        impact_find_values_affected_by_txn(&m, 0, txn.n_success);
     for (const struct impact_value *v = m.values; v && !m.over && verdict != GUARD_RAW_REFUSED;
          v = v->next) {
         enum guard_raw_verdict one = check_value(&m, v);
         verdict = one > verdict ? one : verdict;
     }
     if (verdict != GUARD_RAW_REFUSED)
-        impact_for_each_value_changed_via_rollout(&m, on_staged_reader, &verdict);
+        impact_visit_changes_for_rollout_clients(&m, on_staged_reader, &verdict);
     /* If the write is too complex to analyze, allow it only if the caller may override all guards.
      * This decision does not depend on stored values, so it needs no compares. */
     if (w.over || m.over)
@@ -233,9 +234,9 @@ static bool add_if_leased(void *context, struct span key, const struct kv_versio
     return !w->over;
 }
 
-struct span guard_find_leased_dependency(const struct config_callbacks *callbacks,
-                                         const struct kv *kv, const struct guard *g,
-                                         struct span name, struct arena *arena)
+struct span guard_find_dependency_on_leased_key(const struct config_callbacks *callbacks,
+                                                const struct kv *kv, const struct guard *g,
+                                                struct span name, struct arena *arena)
 {
     struct raw_write w = { .kv = kv, .arena = arena };
     w.changes = ARENA_NEW(arena, struct change_set);
@@ -250,7 +251,7 @@ struct span guard_find_leased_dependency(const struct config_callbacks *callback
         .world = callbacks, .kv = kv, .txn = &txn, .arena = arena, .ignore_values = true
     };
     m.new_guard = g;
-    impact_compute(&m, 0, txn.n_success);
+    impact_find_values_affected_by_txn(&m, 0, txn.n_success);
     for (const struct impact_value *v = m.values; v; v = v->next)
         if (v->change && guard_covers(&m, g, name, v, arena))
             return v->cause;

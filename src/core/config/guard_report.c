@@ -27,17 +27,18 @@ struct reached_environment {
     bool more_inherited;
 };
 
-bool guard_is_visible_to_caller(const struct impact *m, const struct guard_iterator *w)
+bool guard_is_visible_to_caller(const struct impact *m, const struct guard_iterator *iterator)
 {
     enum reference_kind kind;
     struct span environment, written = SPAN_NONE;
-    (void)link_parse_store_key(w->value->cause, &kind, &environment, &written);
-    if (span_starts(written, w->name))
+    (void)link_parse_store_key(iterator->value->cause, &kind, &environment, &written);
+    if (span_starts(written, iterator->name))
         return true;
-    return span_starts(w->value->name, w->name)
-               ? impact_caller_may_read_key(m, impact_value_key(w->value, w->arena))
+    return span_starts(iterator->value->name, iterator->name)
+               ? impact_caller_may_read_key(m, impact_value_key(iterator->value, iterator->arena))
                : impact_caller_may_read_key(
-                     m, config_build_store_key(w->arena, w->value->environment->name, w->name));
+                     m, config_build_store_key(iterator->arena, iterator->value->environment->name,
+                                               iterator->name));
 }
 
 static void add_guard(struct reached_environment *e, const struct guard_iterator *w, bool visible,
@@ -220,7 +221,7 @@ void config_write_txn_impact_json(struct jsonw *w, const struct config_callbacks
                                   struct arena *arena)
 {
     struct impact m = { .world = callbacks, .kv = kv, .txn = txn, .arena = arena };
-    impact_compute(&m, 0, txn->n_success);
+    impact_find_values_affected_by_txn(&m, 0, txn->n_success);
     write_reach(w, &m);
 }
 

@@ -404,7 +404,7 @@ static void visit_staged(struct impact *m, struct impact_environment *e,
         impact_charge_work_budget(m, p->n_changes * IMPACT_LOOKUP_COST);
         for (const struct rollout_change *x = p->changes; x < p->changes + p->n_changes; x++) {
             struct span environment, name;
-            rollout_split_key(x->key, &environment, &name);
+            rollout_parse_key_environment_and_name(x->key, &environment, &name);
             struct impact_value *v =
                 span_equal(environment, level->name)
                     ? impact_find_or_add_value(m, x->flag ? LINK_FLAG : LINK_CONFIG, e, name, cause)
@@ -543,7 +543,7 @@ static void load_environments(struct impact *m)
         environment_of(m, span_from(kv_key(found.items[i]), records.len));
 }
 
-void impact_compute(struct impact *m, size_t first_op, size_t end_op)
+void impact_find_values_affected_by_txn(struct impact *m, size_t first_op, size_t end_op)
 {
     CHECK(!m->values && end_op <= m->txn->n_success);
     map_open(&m->by_name, m->arena->alloc);
@@ -588,7 +588,7 @@ struct impact *impact_compute_for_change_set(const struct change_set *c, const s
     *m = (struct impact){
         .world = c->world ? c->world : &anybody, .kv = kv, .txn = txn, .arena = arena
     };
-    impact_compute(m, 0, txn->n_success);
+    impact_find_values_affected_by_txn(m, 0, txn->n_success);
     return m;
 }
 
@@ -630,7 +630,7 @@ static void push_untraced(struct impact_value **stack, struct impact_value *v)
 }
 
 void impact_mark_changes_affecting_value(struct impact_value *v, const struct change_set *c,
-                                         bool *marks)
+                                         bool *change_affects_value)
 {
     struct impact_value *stack = NULL;
     push_untraced(&stack, v);
@@ -638,7 +638,7 @@ void impact_mark_changes_affecting_value(struct impact_value *v, const struct ch
         const struct impact_value *top = stack;
         stack = top->next_queued;
         for (size_t i = 0; i < c->n; i++)
-            marks[i] = marks[i] || is_cause(&c->items[i], top);
+            change_affects_value[i] = change_affects_value[i] || is_cause(&c->items[i], top);
         for (const struct impact_dependency *d = top->dependencies; d; d = d->next)
             push_untraced(&stack, d->value);
     }

@@ -139,7 +139,7 @@ bool impact_analysis_applies_to_key(struct span key);
  * current state with the state after the whole transaction. The caller sets the fields of m that
  * precede the results, and zeroes the rest.
  */
-void impact_compute(struct impact *m, size_t first_op, size_t end_op);
+void impact_find_values_affected_by_txn(struct impact *m, size_t first_op, size_t end_op);
 /* Parses a config's value, and charges the parsing to the work budget. Returns NULL if the value
  * cannot be parsed. */
 struct jdoc *impact_parse_value(struct impact *m, struct found value, struct arena *arena);
@@ -153,9 +153,9 @@ void impact_charge_work_budget(struct impact *m, size_t work);
 struct impact *impact_compute_for_change_set(const struct change_set *c, const struct kv *kv,
                                              struct arena *arena);
 /* Sets marks[i] if item i of the change set affects v, directly or through v's dependencies. Each
- * value is visited only once, so all calls for one impact must share `marks`. */
+ * value is visited only once, so all calls for one impact must share `change_affects_value`. */
 void impact_mark_changes_affecting_value(struct impact_value *v, const struct change_set *c,
-                                         bool *marks);
+                                         bool *change_affects_value);
 /* Resolves a config regardless of the caller's permissions. Secrets stay unresolved. */
 bool impact_resolve_config(struct impact *m, enum impact_side side, struct span source,
                            struct span environment, struct found *value, struct arena *arena);
@@ -177,15 +177,16 @@ bool impact_caller_may_read_value(const struct impact *m, const struct impact_va
                                   struct arena *arena);
 /* True if the flag or rule refers to the shared rule directly. */
 bool impact_flag_uses_shared_rule(const struct fval *v, struct span name);
-/* Returns the named environment with its ancestors loaded. Call it only during impact_compute. */
+/* Returns the named environment with its ancestors loaded. Call it only during
+ * impact_find_values_affected_by_txn. */
 struct impact_environment *impact_find_environment(struct impact *m, struct span name);
 /* Returns the entry for a value, or NULL if a limit is exceeded. The first visit compares the value
- * before and after the transaction. Call it only during impact_compute. */
+ * before and after the transaction. Call it only during impact_find_values_affected_by_txn. */
 struct impact_value *impact_find_or_add_value(struct impact *m, enum reference_kind kind,
                                               struct impact_environment *e, struct span name,
                                               struct span cause);
 
-/* ---- impact_spring.c: the first and last steps of impact_compute ---- */
+/* ---- impact_spring.c: the first and last steps of impact_find_values_affected_by_txn ---- */
 
 void impact_add_spring_profile_views(struct impact *m);
 void impact_merge_spring_profile_changes(struct impact *m);
@@ -223,11 +224,12 @@ typedef void staged_config_callback(void *context, const struct staged_config *x
 /* Calls `visit` for each config that may depend both on a key that is being written and on a key
  * that is being rolled out.
  *
- * `write` and `worst_case` are two impact analyses of the same write. `write` is the normal one,
- * and this function records its work and the keys that it reads there. `worst_case` must have been
- * computed with `ignore_values` and `rollouts` set. */
-void impact_for_each_config_shared_with_rollout(struct impact *write, struct impact *worst_case,
-                                                staged_config_callback *visit, void *context);
+ * `write_impact` and `worst_case_impact` are two impact analyses of the same write. `write_impact`
+ * is the normal one, and this function records its work and the keys that it reads there.
+ * `worst_case_impact` must have been computed with `ignore_values` and `rollouts` set. */
+void impact_visit_write_and_rollout_dependents(struct impact *write_impact,
+                                               struct impact *worst_case_impact,
+                                               staged_config_callback *visit, void *context);
 /* Returns a running rollout that the write would break, because one of the rollout's flags would
  * lose a shared rule or no longer compile. Returns NULL if there is none. */
 const struct rollout *impact_find_rollout_broken_by_write(struct impact *worst_case,
@@ -237,7 +239,7 @@ const struct rollout *impact_find_rollout_broken_by_write(struct impact *worst_c
 
 /* True if the caller wrote the stored schema and cannot read all configs. Such a caller could use
  * the schema to guess values that it may not read (schema_access.c). */
-bool schema_author_is_restricted_caller(const struct impact *m, const struct kv_version *schema);
+bool schema_is_by_caller_with_limited_read(const struct impact *m, const struct kv_version *schema);
 /* True if validating `v` against a schema could reveal something about a config that the caller may
  * not read, such as one that `v` refers to. */
 bool schema_validation_would_leak_value(struct impact *m, const struct impact_value *v,
@@ -342,10 +344,10 @@ typedef void staged_reader_callback(void *context, const struct rollout *r, stru
                                     const struct impact_value *v);
 /* Calls `visit` for each guarded value that the write changes only for the clients of a running
  * rollout, for example because the rollout's new value refers to a written key. A value may be
- * visited twice. `write` must have been computed with `ignore_values` and `rollouts` set. Check
- * write->over afterwards. */
-void impact_for_each_value_changed_via_rollout(struct impact *write, staged_reader_callback *visit,
-                                               void *context);
+ * visited twice. `write_impact` must have been computed with `ignore_values` and `rollouts` set.
+ * Check write_impact->over afterwards. */
+void impact_visit_changes_for_rollout_clients(struct impact *write_impact,
+                                              staged_reader_callback *visit, void *context);
 /* True if a value being rolled out (write->rollouts) may depend on a value that the write
  * affects. */
 bool impact_may_affect_rollout_values(struct impact *write);
@@ -361,9 +363,9 @@ bool rollout_build_final_write_txn(const struct rollout *r, const struct kv *kv,
  * is deleted when its lease expires, which no guard can prevent. So a guard with "refuse_raw" must
  * never cover a value that depends on a leased key.
  */
-struct span guard_find_leased_dependency(const struct config_callbacks *callbacks,
-                                         const struct kv *kv, const struct guard *g,
-                                         struct span name, struct arena *arena);
+struct span guard_find_dependency_on_leased_key(const struct config_callbacks *callbacks,
+                                                const struct kv *kv, const struct guard *g,
+                                                struct span name, struct arena *arena);
 
 /* ---- impact_reads.c ---- */
 
@@ -374,9 +376,9 @@ bool impact_adds_dependency_on_leased_key(struct impact *m, const struct impact_
 /* Checks whether the transaction makes `v` depend on a key that is being rolled out, for example by
  * adding a reference to it. Returns that rollout from m->rollouts, or NULL. `m` must have been
  * computed with `ignore_values` set. */
-const struct rollout *impact_find_rollout_changing_dependency(struct impact *m,
-                                                              const struct impact_value *v,
-                                                              struct arena *arena);
+const struct rollout *impact_find_rollout_of_new_dependency(struct impact *m,
+                                                            const struct impact_value *v,
+                                                            struct arena *arena);
 /* Returns a running rollout that conflicts with the write over the value `v`, or NULL. There are
  * two kinds of conflict. The write can hide the rollout's change from `v`, for example by adding an
  * override with the old value. Or the rollout can add such an override, and so hide the write from
@@ -404,7 +406,7 @@ const char *guard_merge_required_rollout_plans(struct impact *m, struct rollout_
 /* ---- guard_report.c ---- */
 
 /* True if the caller is allowed to see the name of the iterator's current guard. */
-bool guard_is_visible_to_caller(const struct impact *m, const struct guard_iterator *w);
+bool guard_is_visible_to_caller(const struct impact *m, const struct guard_iterator *iterator);
 /* Returns the JSON array of the environments and guards that the transaction affects. */
 struct span impact_to_json(struct impact *m, struct arena *arena);
 

@@ -27,7 +27,7 @@ static const struct jdoc *bytes_in(const struct import *m, const struct jdoc *v)
 /* True if the object only wraps a value in a single "$bytes" or "$json" field. */
 static bool is_wrapped(const struct import *m, const struct jdoc *v)
 {
-    return !m->no_bytes && export_json_value_needs_escaping(v);
+    return !m->no_bytes && export_json_value_looks_like_binary(v);
 }
 
 static const struct jdoc *tree_of(struct span text, struct arena *arena)
@@ -62,27 +62,27 @@ static bool has_same_order(const struct jdoc *a, const struct jdoc *b)
     return true;
 }
 
-void import_keep_stored_value_if_equal(const struct import *m, const struct kv *kv,
-                                       struct change *x, struct arena *arena)
+void import_keep_stored_value_if_equal(const struct import *import, const struct kv *kv,
+                                       struct change *change, struct arena *arena)
 {
-    const struct kv_version *now = kv_get(kv, x->key, 0);
+    const struct kv_version *now = kv_get(kv, change->key, 0);
     uint64_t steps = 0;
     if (!now)
         return;
     struct span is = kv_value(now);
-    bool text = is_text(now->type), same = span_equal(is, x->value);
-    if (same && (text ? x->type == KV_STRING : !is_text(x->type))) {
-        x->type = now->type;
-    } else if (!text && !is_text(x->type)) {
-        const struct jdoc *tree = tree_of(is, arena), *given = tree_of(x->value, arena);
+    bool text = is_text(now->type), same = span_equal(is, change->value);
+    if (same && (text ? change->type == KV_STRING : !is_text(change->type))) {
+        change->type = now->type;
+    } else if (!text && !is_text(change->type)) {
+        const struct jdoc *tree = tree_of(is, arena), *given = tree_of(change->value, arena);
         if (!tree || !given || jdoc_compare(tree, given, &steps, 1 << 16) != 0 || steps > 1 << 16)
             return;
-        if (!m->flags && !has_same_order(tree, given))
+        if (!import->flags && !has_same_order(tree, given))
             return;
-        x->value = arena_copy(arena, is);
-        x->type = now->type;
-    } else if (!text && m->texts && matches_type(now->type, tree_of(x->value, arena))) {
-        x->type = now->type;
+        change->value = arena_copy(arena, is);
+        change->type = now->type;
+    } else if (!text && import->texts && matches_type(now->type, tree_of(change->value, arena))) {
+        change->type = now->type;
     }
 }
 
@@ -222,9 +222,9 @@ struct span import_get_target_key_prefix(const struct change_set *c, struct aren
                       SPAN("/"));
 }
 
-bool import_key_is_protected_from_deletion(const struct import *m, struct span name)
+bool import_key_is_protected_from_deletion(const struct import *import, struct span name)
 {
-    return m->keep.len && span_starts(name, m->keep);
+    return import->keep.len && span_starts(name, import->keep);
 }
 
 void import_convert_to_changes(struct change_set *c, struct arena *arena)

@@ -457,7 +457,7 @@ bool prerequisite_checker_rejects_put(struct prerequisite_checker *c, const stru
     return denied;
 }
 
-bool prerequisite_checker_needs_fence_key(const struct prerequisite_checker *c)
+bool prerequisite_write_must_put_fence_key(const struct prerequisite_checker *c)
 {
     return c && c->links_unreadable && c->world->guards_11;
 }
@@ -516,9 +516,9 @@ static bool raw_write_is_denied(struct prerequisite_checker *c, const struct req
            (r->type == REQUEST_TXN && raw_txn_is_denied(c, &r->txn));
 }
 
-void flag_require_env_parents_unchanged(const struct config_callbacks *callbacks,
-                                        const struct kv *kv, const struct request *r,
-                                        struct request_fence *fence, struct arena *arena)
+void flag_add_env_parents_unchanged_compare(const struct config_callbacks *callbacks,
+                                            const struct kv *kv, const struct request *r,
+                                            struct request_fence *fence, struct arena *arena)
 {
     struct prerequisite_checker c = { .world = callbacks, .kv = kv, .arena = arena };
     struct kv_compare *compare = ARENA_NEW(arena, struct kv_compare);

@@ -15,7 +15,7 @@ bool prerequisite_checker_rejects_put(struct prerequisite_checker *c, const stru
 /* True if the write must also put the key "confman/fence", which makes concurrent writes validate
  * again (fence.c). That is needed if it changes an environment's parent, and thereby links flags to
  * an ancestor or descendant environment that the caller cannot read. `c` may be NULL. */
-bool prerequisite_checker_needs_fence_key(const struct prerequisite_checker *c);
+bool prerequisite_write_must_put_fence_key(const struct prerequisite_checker *c);
 enum { PARENT_COMPARES_MAX = 32 };
 /* Stores in `out` the compares that detect a race between a flag write and a change of an
  * environment's parent. Returns their number. `used` is the number of compares that the transaction
@@ -26,6 +26,6 @@ size_t prerequisite_build_compares(const struct prerequisite_checker *c, struct 
 /* Adds a compare to `fence` that makes the raw write `r` fail if an environment's parent changes
  * before the write commits. The permission check on the written flags' dependencies holds only for
  * the current parents. Does nothing if `fence` already has compares. */
-void flag_require_env_parents_unchanged(const struct config_callbacks *callbacks,
-                                        const struct kv *kv, const struct request *r,
-                                        struct request_fence *fence, struct arena *arena);
+void flag_add_env_parents_unchanged_compare(const struct config_callbacks *callbacks,
+                                            const struct kv *kv, const struct request *r,
+                                            struct request_fence *fence, struct arena *arena);

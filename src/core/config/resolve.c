@@ -179,7 +179,7 @@ static bool resolve_config(struct resolve_context *r, const struct frame *at,
     size_t n = given ? r->levels
                      : environment_ancestry_after_txn(r->kv, r->txn, environment, r->revision,
                                                       r->arena, parents);
-    bool known = environment_ancestry_is_uncompacted(r->kv, r->revision, r->arena, chain, n);
+    bool known = environment_ancestry_readable_at_revision(r->kv, r->revision, r->arena, chain, n);
     for (size_t i = 0; i < n && !there && known; i++) {
         const struct kv_version *v;
         full = config_build_store_key(r->arena, chain[i], key);

@@ -36,7 +36,7 @@ static struct span staged_key(int64_t id, bool mix, struct span key, struct aren
 static const char *key_error_message(struct span key, const char *why, struct arena *arena)
 {
     struct span environment, name;
-    rollout_split_key(key, &environment, &name);
+    rollout_parse_key_environment_and_name(key, &environment, &name);
     return arena_format(arena, "%.*s: %s", SPAN_ARG(name), why);
 }
 
@@ -304,7 +304,7 @@ static const char *check_staged(const struct rollout_plan *p, bool wave_limits)
      * could include all the other clients at once. An upgraded cluster prevents that by limiting
      * the number of clients per wave. An older one cannot, so there the first wave must select by
      * label. */
-    if (!wave_limits && p->reporters && rollout_plan_has_change_of_kind(p, false) &&
+    if (!wave_limits && p->reporters && rollout_plan_changes_any_flag_or_config(p, false) &&
         !(p->n_waves && ((p->waves->where && p->waves->where->n) || p->waves->each.len)))
         return "a guard requires a rollout in stages: until all members are upgraded, a rollout "
                "with reporters must begin with a wave that selects by label";
@@ -432,7 +432,7 @@ static bool compiles_flag(const struct kv *kv, struct span environment, struct s
                           struct arena *arena)
 {
     struct span owner, name, chain[ENVIRONMENT_LEVELS_MAX];
-    rollout_split_key(key, &owner, &name);
+    rollout_parse_key_environment_and_name(key, &owner, &name);
     if (!kv_get(kv, flagset_shared_key(arena, environment), 0))
         return span_equal(environment, owner);
     size_t n = environment_load_current_ancestry(kv, environment, arena, chain);
@@ -490,7 +490,7 @@ static const char *check_shared_rules(const struct rollout_plan *p, const struct
     size_t n = 0;
     for (size_t i = 0; i < p->n_changes; i++)
         if (link_flag_may_refer(mixes[i]))
-            rollout_split_key(p->changes[i].key, &names[n++], &unused);
+            rollout_parse_key_environment_and_name(p->changes[i].key, &names[n++], &unused);
     for (size_t i = 0; n && i < declared.n; i++)
         names[n++] = span_from(kv_key(declared.items[i]), range.key.len);
     for (size_t i = 0; i < n && !why; i++) {
@@ -513,13 +513,14 @@ static const char *check_mixes(const struct rollout_start *s, const struct kv *k
     struct rollout_state largest = { .n_waves = p->n_waves - 1 };
     struct span *mixes = arena_zero(arena, p->n_changes * sizeof(*mixes));
     size_t bytes = 0;
-    for (size_t i = 0; i < p->n_changes && rollout_current_wave_is_for_flags(p, &largest); i++) {
+    for (size_t i = 0; i < p->n_changes && rollout_current_wave_targets_flag_users(p, &largest);
+         i++) {
         const struct change *x = &s->set->items[i];
         struct span mix;
         if (!p->changes[i].flag)
             continue;
-        const char *why =
-            rollout_build_split_flag(p, &largest, kv_value(x->before), x->value, arena, &mix);
+        const char *why = rollout_blend_old_and_new_flag_by_wave(p, &largest, kv_value(x->before),
+                                                                 x->value, arena, &mix);
         if (why)
             return key_error_message(x->key, why, arena);
         mixes[i] = mix;
@@ -701,9 +702,9 @@ static const char *add_mixes(const struct rollout *r, const struct rollout_state
         struct span key = r->plan.changes[i].key, mix;
         if (!r->plan.changes[i].flag)
             continue;
-        const char *why =
-            rollout_build_split_flag(&r->plan, next, kv_value(kv_get(kv, key, 0)),
-                                     kv_value(staged_value(r, key, kv, arena)), arena, &mix);
+        const char *why = rollout_blend_old_and_new_flag_by_wave(
+            &r->plan, next, kv_value(kv_get(kv, key, 0)), kv_value(staged_value(r, key, kv, arena)),
+            arena, &mix);
         if (why)
             return key_error_message(key, why, arena);
         ops[txn->n_success++] = put_op(staged_key(r->id, true, key, arena), mix, KV_JSON);
@@ -744,7 +745,7 @@ const char *rollout_build_step_txn(const struct rollout *r, const struct rollout
     if (done)
         return build_final_txn(r, c, kv, arena, out);
     *out = (struct kv_txn){ c->guards, c->ops, NULL, c->n_guards, c->n_ops, 0 };
-    return opens && rollout_current_wave_is_for_flags(&r->plan, next)
+    return opens && rollout_current_wave_targets_flag_users(&r->plan, next)
                ? add_mixes(r, next, kv, arena, out)
                : NULL;
 }
@@ -779,7 +780,7 @@ static bool reads_directly(const struct rollout_change *c, const struct rollout_
                            const struct kv *kv, struct arena *arena)
 {
     struct span environment, name;
-    rollout_split_key(c->key, &environment, &name);
+    rollout_parse_key_environment_and_name(c->key, &environment, &name);
     if (c->flag != reader->flags ||
         !(reader->exact ? span_equal(name, reader->text) : span_starts(name, reader->text)))
         return false;

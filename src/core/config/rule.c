@@ -2,21 +2,21 @@
 #include "base/check.h"
 #include "core/config/config_int.h"
 
-bool config_rule_iterator_next(struct rule_iterator *w)
+bool config_rule_iterator_next(struct rule_iterator *iterator)
 {
-    if (!w->begun) {
-        w->begun = true;
-        w->name = w->key;
-        w->over = !w->key.len;
+    if (!iterator->begun) {
+        iterator->begun = true;
+        iterator->name = iterator->key;
+        iterator->over = !iterator->key.len;
         return true;
     }
-    if (w->over)
+    if (iterator->over)
         return false;
-    size_t n = w->name.len - 1; /* find the next shorter prefix that ends with a slash */
-    while (n && w->key.data[n - 1] != '/')
+    size_t n = iterator->name.len - 1; /* find the next shorter prefix that ends with a slash */
+    while (n && iterator->key.data[n - 1] != '/')
         n--;
-    w->name.len = n;
-    w->over = n == 0;
+    iterator->name.len = n;
+    iterator->over = n == 0;
     return true;
 }
 

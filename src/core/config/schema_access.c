@@ -3,7 +3,7 @@
  * before validation, unless the user may read the value. */
 #include "core/config/impact.h"
 
-bool schema_author_is_restricted_caller(const struct impact *m, const struct kv_version *schema)
+bool schema_is_by_caller_with_limited_read(const struct impact *m, const struct kv_version *schema)
 {
     /* Ask whether the caller may read all configs. As a side effect, `permits` stores the caller's
      * name in r.author. */

@@ -108,30 +108,32 @@ static void visit_values(struct search *s, const struct impact *m)
             visit_subsets(s, v, 0, 0);
 }
 
-void impact_for_each_config_shared_with_rollout(struct impact *write, struct impact *worst_case,
-                                                staged_config_callback *visit, void *context)
+void impact_visit_write_and_rollout_dependents(struct impact *write_impact,
+                                               struct impact *worst_case_impact,
+                                               staged_config_callback *visit, void *context)
 {
-    struct search s = {
-        .write = write, .rollouts = worst_case->rollouts, .visit = visit, .context = context
-    };
+    struct search s = { .write = write_impact,
+                        .rollouts = worst_case_impact->rollouts,
+                        .visit = visit,
+                        .context = context };
     struct arena arena;
-    arena_open(&s.scratch, write->arena->alloc);
-    arena_open(&arena, write->arena->alloc);
-    visit_values(&s, worst_case);
+    arena_open(&s.scratch, write_impact->arena->alloc);
+    arena_open(&arena, write_impact->arena->alloc);
+    visit_values(&s, worst_case_impact);
     /* A value that is being rolled out may refer to a written key. Such references are not indexed,
-     * so `worst_case` can miss affected configs. In that case, also visit every config that each
-     * rollout affects. */
-    bool more = impact_may_affect_rollout_values(worst_case);
-    for (size_t i = 0; more && i < s.rollouts->n && !write->over; i++) {
+     * so `worst_case_impact` can miss affected configs. In that case, also visit every config that
+     * each rollout affects. */
+    bool more = impact_may_affect_rollout_values(worst_case_impact);
+    for (size_t i = 0; more && i < s.rollouts->n && !write_impact->over; i++) {
         struct kv_txn txn;
-        struct impact m = { .world = worst_case->world,
-                            .kv = worst_case->kv,
+        struct impact m = { .world = worst_case_impact->world,
+                            .kv = worst_case_impact->kv,
                             .txn = &txn,
                             .arena = &arena,
                             .ignore_values = true };
         if (rollout_build_final_write_txn(s.rollouts->items[i], m.kv, &arena, &txn))
-            impact_compute(&m, 0, txn.n_success);
-        impact_charge_work_budget(write, m.work);
+            impact_find_values_affected_by_txn(&m, 0, txn.n_success);
+        impact_charge_work_budget(write_impact, m.work);
         visit_values(&s, &m);
         arena_reset(&arena);
     }
@@ -223,7 +225,7 @@ static bool mix_breaks_flag(struct flag_scope *s, struct span key, struct span m
 {
     const struct kv_txn *txn = s->side == IMPACT_AFTER ? s->impact->txn : NULL;
     struct span owner, name;
-    rollout_split_key(key, &owner, &name);
+    rollout_parse_key_environment_and_name(key, &owner, &name);
     for (size_t i = 0; i < s->environment->levels[s->side]; i++) {
         struct span at = flagset_key(s->arena, s->environment->chain[s->side][i]->name, name);
         struct found stored;

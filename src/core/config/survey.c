@@ -145,7 +145,8 @@ static void survey_rollouts(struct surveyor *s, const struct rollout_set *runnin
         for (const struct rollout_change *x = p->changes; x < p->changes + p->n_changes; x++) {
             const struct kv_version *v = rollout_select_key_version_for_client(&view, x->key, NULL);
             struct span environment, key;
-            rollout_split_key(arena_copy(s->arena, x->key), &environment, &key);
+            rollout_parse_key_environment_and_name(arena_copy(s->arena, x->key), &environment,
+                                                   &key);
             if (v && !x->flag &&
                 (is_prefix ? span_starts(key, s->name) : span_equal(key, s->name)) &&
                 may_read(s, &(struct kv_range){ .key = x->key }))

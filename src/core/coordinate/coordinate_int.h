@@ -15,5 +15,5 @@ struct span consul_kv_concat_key(const char *prefix, struct span a, struct span 
                                  struct arena *arena);
 void consul_kv_meta_get(const struct kv *kv, struct span key, struct arena *arena,
                         struct consul_kv_meta *out);
-void consul_kv_meta_encode(const struct consul_kv_meta *a, struct buf *out);
-bool consul_kv_meta_is_empty(const struct consul_kv_meta *a);
+void consul_kv_meta_encode(const struct consul_kv_meta *meta, struct buf *out);
+bool consul_kv_meta_is_empty(const struct consul_kv_meta *meta);

@@ -153,7 +153,7 @@ bool consul_kv_get_entry(const struct kv *kv, struct span key, struct arena *are
     return v != NULL;
 }
 
-bool consul_kv_meta_is_orphaned(const struct kv *kv, struct span key, struct arena *arena)
+bool consul_kv_deleted_key_left_metadata(const struct kv *kv, struct span key, struct arena *arena)
 {
     struct consul_kv_meta about;
     consul_kv_meta_get(kv, key, arena, &about);
@@ -181,22 +181,22 @@ bool consul_kv_parse_lock_key(struct span lock, struct span *session, struct spa
 
 /* ---- writing ---- */
 
-bool consul_kv_meta_is_empty(const struct consul_kv_meta *a)
+bool consul_kv_meta_is_empty(const struct consul_kv_meta *meta)
 {
-    return !a->flags && !a->lock_index && !a->session.len && !a->free_ms;
+    return !meta->flags && !meta->lock_index && !meta->session.len && !meta->free_ms;
 }
 
-void consul_kv_meta_encode(const struct consul_kv_meta *a, struct buf *out)
+void consul_kv_meta_encode(const struct consul_kv_meta *meta, struct buf *out)
 {
-    buf_format(out, "{\"flags\":%llu,\"lock_index\":%llu", (unsigned long long)a->flags,
-               (unsigned long long)a->lock_index);
-    if (a->session.len) {
+    buf_format(out, "{\"flags\":%llu,\"lock_index\":%llu", (unsigned long long)meta->flags,
+               (unsigned long long)meta->lock_index);
+    if (meta->session.len) {
         buf_text(out, ",\"session\":");
-        jdoc_write_text(a->session, out);
-        buf_format(out, ",\"delay_ms\":%lld", (long long)a->delay_ms);
+        jdoc_write_text(meta->session, out);
+        buf_format(out, ",\"delay_ms\":%lld", (long long)meta->delay_ms);
     }
-    if (a->free_ms)
-        buf_format(out, ",\"free_ms\":%lld", (long long)a->free_ms);
+    if (meta->free_ms)
+        buf_format(out, ",\"free_ms\":%lld", (long long)meta->free_ms);
     buf_u8(out, '}');
 }
 

@@ -170,14 +170,14 @@ bool enroll_decode_certificate(struct span in, struct enroll_certificate *out)
            read_time(&in, &out->until_s);
 }
 
-void enroll_encode_region_report(const struct enroll_region_report *r, struct buf *out)
+void enroll_encode_region_cert_report(const struct enroll_region_report *r, struct buf *out)
 {
     buf_u8(out, FORMAT);
     buf_u64(out, r->origin);
     buf_sized(out, r->ca_fingerprint);
 }
 
-bool enroll_decode_region_report(struct span in, struct enroll_region_report *out)
+bool enroll_decode_region_cert_report(struct span in, struct enroll_region_report *out)
 {
     return read_format(&in) && span_u64(&in, &out->origin) &&
            span_sized(&in, FIELD_MAX, &out->ca_fingerprint);

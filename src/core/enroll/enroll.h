@@ -107,5 +107,5 @@ struct enroll_region_report {
      * machine does not use that CA yet. */
     struct span ca_fingerprint;
 };
-void enroll_encode_region_report(const struct enroll_region_report *r, struct buf *out);
-bool enroll_decode_region_report(struct span in, struct enroll_region_report *out);
+void enroll_encode_region_cert_report(const struct enroll_region_report *r, struct buf *out);
+bool enroll_decode_region_cert_report(struct span in, struct enroll_region_report *out);

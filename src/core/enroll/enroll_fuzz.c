@@ -17,7 +17,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     enroll_decode_stored_token(in, &(struct enroll_stored_token){ 0 });
     enroll_decode_admitted_member(in, &(struct enroll_admission){ 0 });
     enroll_decode_certificate(in, &(struct enroll_certificate){ 0 });
-    enroll_decode_region_report(in, &(struct enroll_region_report){ 0 });
+    enroll_decode_region_cert_report(in, &(struct enroll_region_report){ 0 });
     if (enroll_parse_token(ARENA_JOIN(&arena, SPAN("cmjoin_"), in), &arena, &token))
         CHECK(token.secret.len == ENROLL_SECRET_BYTES && token.pin.len == ENROLL_PIN_BYTES);
     arena_close(&arena);

@@ -181,7 +181,7 @@ struct geo_answer geo_find_regions(const struct geo *g, const uint8_t address[16
     return (struct geo_answer){ l->regions, l->n, (uint8_t)(bits > least ? bits : least) };
 }
 
-uint32_t geo_find_map_line_number(const struct geo *g, const uint8_t address[16])
+uint32_t geo_find_map_line_number_for_address(const struct geo *g, const uint8_t address[16])
 {
     unsigned bits = 0;
     return g->rules.items[descend(&g->by_rule, g->by_rule.root, address, &bits, 128) & ~LEAF].line;
@@ -384,29 +384,29 @@ bool geo_is_rtt_learning_enabled(const struct geo *g)
     return g->learn_line != 0;
 }
 
-bool geo_add_measured_network(struct geo *g, const struct geo_network *n,
-                              const struct span *regions, size_t count)
+bool geo_add_rtt_measured_client_network(struct geo *g, const struct geo_network *network,
+                                         const struct span *regions_nearest_first, size_t count)
 {
     const struct list *all = g->rules.items[0].list;
     struct span names[GEO_REGIONS_MAX];
     size_t known = 0;
     for (size_t i = 0; i < count; i++)
         for (size_t k = 0; k < all->n; k++)
-            if (span_equal(regions[i], all->regions[k]))
-                add_name(names, &known, regions[i]);
+            if (span_equal(regions_nearest_first[i], all->regions[k]))
+                add_name(names, &known, regions_nearest_first[i]);
     if (known < 2 || !g->learn_line)
         return true;
     push_rule(g, names, known, g->learn_line);
-    return assign(g, n, (uint32_t)g->rules.n - 1);
+    return assign(g, network, (uint32_t)g->rules.n - 1);
 }
 
-bool geo_add_database_network(struct geo *g, const struct geo_network *n, const char *country,
-                              const char *continent)
+bool geo_add_network_from_geoip_database(struct geo *g, const struct geo_network *network,
+                                         const char *country, const char *continent)
 {
     const uint32_t *rule = code_in(g->countries, span_text(country));
     if (!rule || !*rule)
         rule = code_in(g->continents, span_text(continent));
-    return !rule || !*rule || assign(g, n, *rule);
+    return !rule || !*rule || assign(g, network, *rule);
 }
 
 static void fill_jumps(struct geo *g)

@@ -34,14 +34,15 @@ void geo_close(struct geo *g);
 bool geo_needs_geoip_database(const struct geo *g);
 bool geo_is_rtt_learning_enabled(const struct geo *g);
 /* Adds a client network whose round trips to the regions were measured; call before
- * geo_add_database_network. `regions` is sorted nearest first and may have duplicates. The network
- * is ignored unless at least two of them are on the map's "default" line. */
-bool geo_add_measured_network(struct geo *g, const struct geo_network *n,
-                              const struct span *regions, size_t count);
+ * geo_add_network_from_geoip_database. `regions_nearest_first` is sorted nearest first and may have
+ * duplicates. The network is ignored unless at least two of them are on the map's "default"
+ * line. */
+bool geo_add_rtt_measured_client_network(struct geo *g, const struct geo_network *network,
+                                         const struct span *regions_nearest_first, size_t count);
 /* Adds a network from the GeoIP database, with two-letter codes or "". Returns false if there are
  * too many networks. */
-bool geo_add_database_network(struct geo *g, const struct geo_network *n, const char *country,
-                              const char *continent);
+bool geo_add_network_from_geoip_database(struct geo *g, const struct geo_network *network,
+                                         const char *country, const char *continent);
 /* Compiles the map for lookups; no networks may be added afterwards. Returns false if there are too
  * many networks. */
 bool geo_compile_map(struct geo *g);
@@ -53,4 +54,4 @@ struct geo_answer {
 };
 struct geo_answer geo_find_regions(const struct geo *g, const uint8_t address[16]);
 /* Returns the number of the geo map's text line that applies to an address, counting from 1. */
-uint32_t geo_find_map_line_number(const struct geo *g, const uint8_t address[16]);
+uint32_t geo_find_map_line_number_for_address(const struct geo *g, const uint8_t address[16]);

@@ -13,8 +13,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     alloc_heap(&heap);
     struct geo *g = geo_open(&heap, span_of(data, size), why);
     if (g) {
-        CHECK(geo_add_database_network(g, &n, "DE", "EU") && geo_compile_map(g));
-        CHECK(geo_find_regions(g, n.bytes).n > 0 && geo_find_map_line_number(g, n.bytes) > 0);
+        CHECK(geo_add_network_from_geoip_database(g, &n, "DE", "EU") && geo_compile_map(g));
+        CHECK(geo_find_regions(g, n.bytes).n > 0 &&
+              geo_find_map_line_number_for_address(g, n.bytes) > 0);
         geo_close(g);
     }
     CHECK(heap.used == 0);

@@ -103,8 +103,9 @@ static bool replace_prefix(struct span key, struct span from, struct span to,
     return true;
 }
 
-bool keys_permission_to_key_range(enum keys_prefix_id right, struct span key, struct span end,
-                                  unsigned level, struct keys_buffer *from, struct keys_buffer *to)
+bool keys_reserved_range_granting_permission(enum keys_prefix_id right, struct span key,
+                                             struct span end, unsigned level,
+                                             struct keys_buffer *from, struct keys_buffer *to)
 {
     const struct keys_row *row = row_of(key);
     CHECK(keys_rows[right].who == KEYS_WHO_RIGHT);
@@ -114,7 +115,7 @@ bool keys_permission_to_key_range(enum keys_prefix_id right, struct span key, st
            (!end.len || replace_prefix(end, row->prefix, keys_prefix(right), to));
 }
 
-bool keys_parse_change_log_key(struct span key, struct keys_buffer *out)
+bool keys_changed_key_from_change_log_key(struct span key, struct keys_buffer *out)
 {
     const struct keys_row *row = row_of(key);
     return row && row->who == KEYS_WHO_REASONS &&

@@ -28,7 +28,7 @@ static void begin(struct apply *a)
 {
     kv_begin(a->machine->kv, a->command->now_ms, a->request->author);
     if (a->group)
-        region_write_begin(a->machine->region, a->group);
+        region_begin_shared_key_write(a->machine->region, a->group);
 }
 
 int64_t version_size_bytes(const struct kv_version *v)
@@ -463,7 +463,7 @@ static enum err apply_level(struct apply *a)
     return ERR_OK;
 }
 
-/* All there is to it is its line: journaling_on_applied. */
+/* All there is to it is its line: journaling_record_applied_command. */
 static enum err apply_tell(struct apply *a)
 {
     (void)a;
@@ -502,10 +502,10 @@ static enum err apply_region(struct apply *a)
                                     a->machine->level >= MACHINE_LEVEL_FAILOVER);
     region_enable_durable_failover_epochs(a->machine->region,
                                           a->machine->level >= MACHINE_LEVEL_ERAS);
-    region_enable_conflict_filtering(a->machine->region,
-                                     a->machine->level >= MACHINE_LEVEL_CONFLICTS);
-    region_enable_recovery_features(a->machine->region,
-                                    a->machine->level >= MACHINE_LEVEL_RECOVERY);
+    region_enable_trimming_of_stored_conflicts(a->machine->region,
+                                               a->machine->level >= MACHINE_LEVEL_CONFLICTS);
+    region_enable_data_loss_recovery_features(a->machine->region,
+                                              a->machine->level >= MACHINE_LEVEL_RECOVERY);
     struct region_command_result done = region_execute_command(
         a->machine->region, &a->request->region, a->command->now_ms, a->arena);
     bool joined = may_join && regions_current_table(a->machine->regions);
@@ -583,7 +583,7 @@ enum err machine_apply(struct machine *m, uint64_t index, uint64_t term, struct 
         if (reply->err == ERR_OK && a.group)
             shared_keys_replicate_changes(m, &c, a.changes, a.n_changes, arena);
         if (reply->err == ERR_OK && c.number > COMMAND_TXN)
-            journaling_on_applied(m, &c, before, reply->auth_changes, arena);
+            journaling_record_applied_command(m, &c, before, reply->auth_changes, arena);
     }
     apply_finish_command(m, index, term, command, reply);
     CHECK(reply->revision == revision + (a.n_changes > 0) && (!reply->err || !a.n_changes));

@@ -114,9 +114,9 @@ static void describe_event(struct machine *m, const struct request *r, struct jo
     out->more = r->tell.more;
 }
 
-void journaling_on_applied(struct machine *m, const struct command *c,
-                           struct journaling_before before, struct auth_changes changes,
-                           struct arena *arena)
+void journaling_record_applied_command(struct machine *m, const struct command *c,
+                                       struct journaling_before before, struct auth_changes changes,
+                                       struct arena *arena)
 {
     const struct request *r = &c->request;
     struct journal_entry line = { .at_ms = c->now_ms,

@@ -12,6 +12,6 @@ struct journaling_before journaling_capture_state_before_apply(const struct mach
 /* Writes the journal entries for a command that was applied successfully. If the request gave the
  * desired state of a user or role (request.goal), `changes` lists the individual changes that this
  * took. */
-void journaling_on_applied(struct machine *m, const struct command *c,
-                           struct journaling_before before, struct auth_changes changes,
-                           struct arena *arena);
+void journaling_record_applied_command(struct machine *m, const struct command *c,
+                                       struct journaling_before before, struct auth_changes changes,
+                                       struct arena *arena);

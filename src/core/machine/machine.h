@@ -65,7 +65,7 @@ enum {
     MACHINE_LEVEL_OLD_SECRET = 13,   /* pages of deliveries mark clients with an old secret */
     MACHINE_LEVEL_OWNERS = 11,       /* sessions and pages of deliveries name their user */
     MACHINE_LEVEL_RECORD_BYTES = 10, /* a write whose region record is too large is refused */
-    MACHINE_LEVEL_RECOVERY = 12,     /* see region_enable_recovery_features */
+    MACHINE_LEVEL_RECOVERY = 12,     /* see region_enable_data_loss_recovery_features */
     MACHINE_LEVEL_TOKEN_BOUNDS = 11, /* a Vault token records its creators and unknown names */
     MACHINE_LEVEL_TOKEN_ORIGIN = 10, /* a Vault token records the credential that created it */
 
@@ -89,14 +89,14 @@ enum {
     MACHINE_LEVEL_WAVE_LIMITS = 20,   /* see struct rollout_selection */
     MACHINE_LEVEL_ERAS =
         20, /* transit key versions jump; see region_enable_durable_failover_epochs */
-    MACHINE_LEVEL_CONFLICTS = 21, /* see region_enable_conflict_filtering */
+    MACHINE_LEVEL_CONFLICTS = 21, /* see region_enable_trimming_of_stored_conflicts */
     MACHINE_LEVEL_CLOCKS = 22,    /* see region_enable_clock_correction */
     MACHINE_LEVEL_LOGINS = 22,    /* a login may carry an auth_password_fingerprint */
     MACHINE_LEVEL_DENYLISTS = 22, /* see region_enable_durable_denylists */
-    MACHINE_LEVEL_RESTORES = 23,  /* see region_enable_restore_rules */
-    MACHINE_LEVEL_RESTAMPS = 24,  /* see region_enable_restamp_cancellation */
-    MACHINE_LEVEL_ARCHIVES = 24,  /* see region_enable_key_archive_conflicts */
-    MACHINE_LEVEL_REJOINS = 25,   /* see region_enable_rejoin_rules */
+    MACHINE_LEVEL_RESTORES = 23,  /* see region_enable_repeated_restore_handling */
+    MACHINE_LEVEL_RESTAMPS = 24,  /* see region_enable_clock_correction_cancel */
+    MACHINE_LEVEL_ARCHIVES = 24,  /* see region_enable_saving_deleted_transit_keys */
+    MACHINE_LEVEL_REJOINS = 25,   /* see region_enable_rejoin_after_forced_failover */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 

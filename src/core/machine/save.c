@@ -10,7 +10,8 @@
  *   9 JOURNAL  as journal_save; not before format 10                                   the seventh
  *  10 REGION   as region_state_save; from format 10 on, and only of a region                 the
  * eighth
- *  11 ENTRIES  as region_save_entries: tombstones, users and roles; behind REGION      any number
+ *  11 ENTRIES  as region_snapshot_save_non_kv_items_step: tombstones, users and roles; behind
+ *  REGION      any number
  *   3 STORE    as kv_save_step                                                         any number
  *   4 END      u64 pieces before it, u64 bytes in them, u32 CRC-32C over those         the last
  *
@@ -113,7 +114,7 @@ static void write_piece(struct machine_save *s, size_t budget_bytes, struct buf 
         buf_span(out, buf_all(&s->first[s->next++]));
     } else if (s->entries) {
         buf_u8(out, PIECE_ENTRIES);
-        if (!region_save_entries(s->entries, budget_bytes, out)) {
+        if (!region_snapshot_save_non_kv_items_step(s->entries, budget_bytes, out)) {
             region_snapshot_close(s->entries);
             s->entries = NULL;
         }

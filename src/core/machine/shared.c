@@ -77,13 +77,13 @@ void machine_enable_replication_features(struct machine *m)
     region_enable_disk_rollback_handling(m->region, m->level >= MACHINE_LEVEL_REWINDS);
     region_enable_failover_features(m->region, m->level >= MACHINE_LEVEL_FAILOVER);
     region_enable_durable_failover_epochs(m->region, m->level >= MACHINE_LEVEL_ERAS);
-    region_enable_conflict_filtering(m->region, m->level >= MACHINE_LEVEL_CONFLICTS);
+    region_enable_trimming_of_stored_conflicts(m->region, m->level >= MACHINE_LEVEL_CONFLICTS);
     region_enable_clock_correction(m->region, m->level >= MACHINE_LEVEL_CLOCKS);
     region_enable_durable_denylists(m->region, m->level >= MACHINE_LEVEL_DENYLISTS);
-    region_enable_restore_rules(m->region, m->level >= MACHINE_LEVEL_RESTORES);
-    region_enable_restamp_cancellation(m->region, m->level >= MACHINE_LEVEL_RESTAMPS);
-    region_enable_key_archive_conflicts(m->region, m->level >= MACHINE_LEVEL_ARCHIVES);
-    region_enable_rejoin_rules(m->region, m->level >= MACHINE_LEVEL_REJOINS);
+    region_enable_repeated_restore_handling(m->region, m->level >= MACHINE_LEVEL_RESTORES);
+    region_enable_clock_correction_cancel(m->region, m->level >= MACHINE_LEVEL_RESTAMPS);
+    region_enable_saving_deleted_transit_keys(m->region, m->level >= MACHINE_LEVEL_ARCHIVES);
+    region_enable_rejoin_after_forced_failover(m->region, m->level >= MACHINE_LEVEL_REJOINS);
 }
 
 enum err shared_keys_validate_request(struct machine *m, struct request *r, enum err err,
@@ -122,7 +122,7 @@ void shared_keys_replicate_changes(struct machine *m, const struct command *c,
     else if (changes_role(r))
         region_replicate_auth_change(m->region, REGION_ROLE, r->auth.role, &about);
     else if (r->type != REQUEST_AUTH_UPDATE)
-        region_write_end(m->region, changes, n, &about, arena);
+        region_end_write_and_replicate(m->region, changes, n, &about, arena);
     if (r->goal && r->goal->role.len)
         region_replicate_auth_change(m->region, REGION_ROLE, r->goal->role, &about);
     if (r->goal && r->goal->user.len)

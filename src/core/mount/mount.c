@@ -26,7 +26,7 @@ bool mount_key_is_internal(struct span key)
     return span_is(key, MOUNT_TABLE_VERSION) || span_starts(key, SPAN(MOUNT_STORES));
 }
 
-bool mount_key_is_accessor(struct span key)
+bool mount_is_accessor_store_key(struct span key)
 {
     return span_starts(key, SPAN(BEARER_MOUNTS));
 }
@@ -96,7 +96,8 @@ const struct mount *mount_find_storage_conflict(const struct mount_table *t, con
 
 /* Two auth methods with the same storage name use the same keys for their roles. The exception is
  * the built-in AppRole mount, which has a key prefix of its own. */
-bool mount_auth_storage_collides(const struct mount *m, const char *type, const char *storage_name)
+bool mount_auth_methods_share_storage_keys(const struct mount *m, const char *type,
+                                           const char *storage_name)
 {
     return m->state != MOUNT_DUPLICATE && mount_is_auth_path(m->path) &&
            !strcmp(m->store, storage_name) && strcmp(m->type, type) != 0 &&
@@ -145,13 +146,13 @@ static bool is_in_the_way(const struct mount *m, const struct mount *r)
     /* An active built-in mount also conflicts with `r` if they have the same storage name, because
      * storing `r` would hide the built-in mount. */
     return (same_store && has_path && !m->recorded) ||
-           mount_auth_storage_collides(m, r->type, r->store);
+           mount_auth_methods_share_storage_keys(m, r->type, r->store);
 }
 
-const struct mount *mount_find_conflicting(const struct mount_table *t, const struct mount *r)
+const struct mount *mount_find_conflicting(const struct mount_table *t, const struct mount *mount)
 {
     const struct mount *m = t->first;
-    while (m && (m->state == MOUNT_DUPLICATE || !is_in_the_way(m, r)))
+    while (m && (m->state == MOUNT_DUPLICATE || !is_in_the_way(m, mount)))
         m = m->next;
     return m;
 }
@@ -218,7 +219,7 @@ static void mark_displaced(const struct mount_table *t, struct mount *m)
             (wins(above, m) ? m : above)->state = MOUNT_DISPLACED;
     }
     for (const struct mount *x = NULL; (x = mount_next_by_storage_name(t, m->store, x));)
-        if (mount_auth_storage_collides(x, m->type, m->store) && wins(x, m))
+        if (mount_auth_methods_share_storage_keys(x, m->type, m->store) && wins(x, m))
             m->state = MOUNT_DISPLACED;
 }
 

@@ -204,7 +204,7 @@ bool policy_has_deny(json_t *policy)
     return false;
 }
 
-bool policy_match_is_exact(const struct policy_match *m)
+bool policy_best_match_has_no_wildcard(const struct policy_match *m)
 {
     return m->rules && span_equal(m->pattern, m->path) && !is_prefix(m->pattern);
 }

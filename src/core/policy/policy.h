@@ -53,7 +53,7 @@ struct policy_match {
 void policy_find_matching_rules(struct policy_match *m, json_t *policy);
 bool policy_has_deny(json_t *policy); /* policy may be NULL */
 /* True if the most specific matching pattern, which decides access, has no wildcard. */
-bool policy_match_is_exact(const struct policy_match *m);
+bool policy_best_match_has_no_wildcard(const struct policy_match *m);
 /* True if the matched rules allow a request with these parameters. */
 bool policy_allows_parameters(const struct policy_match *m, json_t *parameters);
 /* True if the matched rules allow this response-wrapping TTL. ttl_s is 0 if the response is not

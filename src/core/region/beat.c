@@ -178,10 +178,11 @@ static bool may_have_forked(const struct region_sync *y, uint32_t group, uint64_
 }
 
 uint64_t sync_find_diverged_writer(const struct region_sync *sync, uint32_t group,
-                                   const struct replication_positions *heads)
+                                   const struct replication_positions *positions)
 {
     uint64_t origin = 0, own = (*sync->state)->table->origin;
-    for (const struct head *h = heads->items; h < heads->items + heads->n && origin != own; h++)
+    for (const struct head *h = positions->items;
+         h < positions->items + positions->n && origin != own; h++)
         if (may_have_forked(sync, group, h->origin, h->applied) ||
             (h->ahead.number > h->applied.number &&
              may_have_forked(sync, group, h->origin, h->ahead)))
@@ -294,9 +295,9 @@ enum err region_sync_on_relayed_heartbeat(struct region_sync *sync, struct span 
     return err;
 }
 
-void region_sync_set_heartbeat_time(struct region_sync *sync, struct span from, int64_t state_ms)
+void region_sync_set_peer_state_time(struct region_sync *sync, struct span region, int64_t state_ms)
 {
-    struct peer *p = sync_peer_find(sync, from);
+    struct peer *p = sync_peer_find(sync, region);
     if (!p)
         return;
     p->timed = true;
@@ -305,7 +306,8 @@ void region_sync_set_heartbeat_time(struct region_sync *sync, struct span from, 
 
 /* ---- streams ---- */
 
-bool region_sync_may_send(const struct region_sync *sync, struct span region, uint32_t group)
+bool region_sync_may_send_records_to(const struct region_sync *sync, struct span region,
+                                     uint32_t group)
 {
     const struct peer *p = sync_peer_find(sync, region);
     return shares_group(sync, p, group) && !p->groups[group].forked;
@@ -314,10 +316,12 @@ bool region_sync_may_send(const struct region_sync *sync, struct span region, ui
 /* Refuses the peer's records if its heartbeat suggests that our disk was rolled back. One sign is
  * that we lack a record which all regions, including ours, once confirmed. Continuing would be
  * unsafe, because we may have missed deletions whose tombstones are gone. */
-bool region_sync_may_receive(const struct region_sync *sync, struct span region, uint32_t group)
+bool region_sync_may_accept_records_from(const struct region_sync *sync, struct span region,
+                                         uint32_t group)
 {
     const struct region_state *s = *sync->state;
-    if (!region_sync_may_send(sync, region, group) || !region_can_apply_records(s, group))
+    if (!region_sync_may_send_records_to(sync, region, group) ||
+        !region_can_apply_records(s, group))
         return false;
     const struct replication_positions *h = &sync_peer_find(sync, region)->groups[group].heads;
     uint64_t own = s->table->origin;

@@ -75,7 +75,7 @@ static bool is_outdated_source(const struct region_sync *y, const struct peer_gr
             continue;
         for (size_t j = 0; j < stable->n; j++) {
             struct region_record_id dot = stable->items[j];
-            uint64_t needed = region_resolve_dependency_record_number(s, group, dot);
+            uint64_t needed = region_record_number_needed_by_dependency(s, group, dot);
             if (needed > region_vector_get(&source->heads.applied, dot.origin) &&
                 needed > region_vector_get(&s->groups[group].applied, dot.origin))
                 return true;

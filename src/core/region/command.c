@@ -284,8 +284,8 @@ static enum err do_leftover(struct execution *x)
 {
     if (x->c->number >= REGION_SPACES || !x->c->bytes.len)
         return ERR_BAD_REQUEST;
-    prefix_rule_delete_leftover_key(x->s, (uint8_t)x->c->number, x->c->bytes, x->c->flag,
-                                    x->now_ms);
+    region_delete_key_left_by_rule_change(x->s, (uint8_t)x->c->number, x->c->bytes, x->c->flag,
+                                          x->now_ms);
     return ERR_OK;
 }
 
@@ -327,7 +327,7 @@ static enum err do_cancel_restamp(struct execution *x)
 
 static enum err do_forked(struct execution *x)
 {
-    region_on_history_diverged(x->s, x->c, x->now_ms);
+    region_apply_fork_detected_command(x->s, x->c, x->now_ms);
     return ERR_OK;
 }
 
@@ -340,7 +340,7 @@ static enum err do_resume(struct execution *x)
 {
     if (!x->s->table->reissuing || x->c->origin != x->s->table->origin)
         return ERR_REGION_PENDING;
-    region_resume_writes(x->s);
+    region_unfreeze_writes(x->s);
     return ERR_OK;
 }
 
@@ -392,6 +392,6 @@ struct region_command_result region_execute_command(struct region_state *s,
     s->command_ms = now_ms;
     enum err err = kinds[c->kind].run(&x);
     s->command_ms = 0;
-    crdt_flush_pending_merge(s, SPAN_NONE);
+    crdt_store_previous_key_merged_value(s, SPAN_NONE);
     return (struct region_command_result){ err, x.outcome, s->began };
 }

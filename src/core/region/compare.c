@@ -118,7 +118,7 @@ void anti_entropy_start(struct region_sync *sync, struct peer *p, uint32_t group
     arena_open(&c->arena, sync->alloc);
     map_open(&c->received, sync->alloc);
     map_open(&c->lacked, sync->alloc);
-    sync_begin_peer_exchange(sync, p);
+    sync_start_conversation_with_peer(sync, p);
     replication_positions_encode(*sync->state, group, !p, sync_get_scratch_buffer(sync));
     if (!p) { /* we are alone in the group, so just remove our discarded entries */
         propose(sync, REGION_DO_COMPARE, 0, buf_all(&sync->bytes));
@@ -138,14 +138,14 @@ void anti_entropy_close(struct region_sync *sync)
     struct comparison *c = sync->comparison;
     if (!c)
         return;
-    fork_check_switch_to_source_peer(sync, &c->verification);
+    fork_check_return_to_anti_entropy_source(sync, &c->verification);
     if (sync->exchange.peer) {
         struct buf *q = sync_begin_request(sync, MESSAGE_CLOSE);
         if (c->asks_for_repair)
             buf_u8(q, 1);
         sync_send_request_to_peer(sync);
     }
-    sync_begin_peer_exchange(sync, NULL);
+    sync_start_conversation_with_peer(sync, NULL);
     /* Tombstone collection was paused during this comparison. Reset its timer, so that it runs
      * before the next comparison starts. */
     sync->stable_ms = 0;
@@ -194,7 +194,7 @@ static enum progress step_opened(struct region_sync *y, struct comparison *c)
 
 static enum progress step_begun(struct region_sync *y, struct comparison *c)
 {
-    if (!fork_check_run_step(y, &c->verification))
+    if (!fork_check_compare_chain_hashes_step(y, &c->verification))
         return WAITING;
     y->status.unverified += c->verification.unverified.n > 0;
     c->pin = region_snapshot_open(*y->state, c->group);
@@ -219,7 +219,7 @@ static bool visit_stray(void *context, struct span key, const struct kv_version 
         return true;
     struct region_entry here = region_entry_from_kv_version(s, v),
                         none = { .key = key, .time_ms = y->wall_ms };
-    if (!region_entry_is_untracked(s, &here))
+    if (!region_entry_is_unknown_to_replication(s, &here))
         return true;
     if (s->failover_rules) {
         propose_for(y, &here, REGION_DO_LEFTOVER, REGION_KEY, key);
@@ -338,7 +338,7 @@ static void restore_hidden_winner(struct region_sync *y, const struct region_ent
 {
     const struct region_state *s = *y->state;
     struct region_entry here = region_entry_find(s, theirs->space, theirs->key), buried;
-    if (!anti_entropy_find_undo_entry(s, &here, &buried) ||
+    if (!anti_entropy_find_backed_up_entry(s, &here, &buried) ||
         region_entry_compare(s, &buried, theirs) <= 0)
         return;
     region_entry_encode(&buried, sync_get_scratch_buffer(y));
@@ -355,7 +355,7 @@ static void keep_unverified_entry(struct region_sync *y, const struct region_ent
     if (!c->verification.unverified.n)
         return;
     struct region_entry here = region_entry_find(s, theirs->space, theirs->key);
-    if (!fork_check_peer_may_lack_entry(y, &c->verification, &here) ||
+    if (!fork_check_is_entry_unverified(y, &c->verification, &here) ||
         region_entry_compare(s, theirs, &here) <= 0 ||
         !conflict_encode_entry(s, c->group, &here, theirs, sync_get_scratch_buffer(y)))
         return;
@@ -432,14 +432,14 @@ static struct region_entry replacement_entry(struct region_sync *y, const struct
 {
     const struct comparison *c = y->comparison;
     struct region_entry here = region_entry_find(*y->state, e->space, e->key), buried;
-    if (anti_entropy_find_undo_entry(*y->state, &here, &buried) &&
+    if (anti_entropy_find_backed_up_entry(*y->state, &here, &buried) &&
         (!entry_is_in_vector(&buried, &c->theirs) || map_get(&c->received, key_hash(y, e))))
         return buried;
     struct region_entry next = { .key = e->key, .space = e->space, .time_ms = y->wall_ms };
     /* An entry from the prefix's previous sharing rule was once in every region, so the source can
      * lack it only because the key was deleted. That is not a conflict. Replacing the entry with a
      * tombstone avoids storing one, and reshare.c removes the tombstone later. */
-    if (region_entry_replicated_under_old_rule(*y->state, &here) && c->theirs.n &&
+    if (region_entry_was_replicated_by_old_rule(*y->state, &here) && c->theirs.n &&
         !region_prefix_data_may_be_from_backup(*y->state,
                                                region_entry_find_prefix_rule(*y->state, &here))) {
         next.there = THERE_DELETED;
@@ -575,7 +575,7 @@ static void finish(struct region_sync *y, struct comparison *c)
     }
 }
 
-bool anti_entropy_run_step(struct region_sync *sync)
+bool anti_entropy_client_step(struct region_sync *sync)
 {
     static enum progress (*const phases[PHASES])(struct region_sync *, struct comparison *) = {
         step_opened,      step_begun,           step_save_strays,   step_hashing, step_digested,

@@ -36,7 +36,7 @@ void conflict_store_from_remote(struct region_state *s, const struct region_entr
     struct kv_put_result result;
     if (kv_get(s->kv, e->key, 0))
         return;
-    region_begin_txn(s, e->time_ms, e->author);
+    region_begin_store_txn_if_needed(s, e->time_ms, e->author);
     enum err err = kv_put(s->kv, &(struct kv_put){ .key = e->key, .value = e->value }, &result);
     CHECK(err == ERR_OK);
     s->counts.conflicts++;
@@ -88,8 +88,8 @@ static bool takes_effect(const struct region_state *s, uint32_t group,
     if (lost->space == REGION_KEY && is_bookkeeping(s, lost->key))
         return true;
     if (s->denylist_rules && lost->space == REGION_KEY && region_is_denylist_key(lost->key))
-        return !region_denylist_value_is_stricter(lost->value, won->value, 0);
-    if (revocation_makes_secret_conflict_redundant(s, lost, won))
+        return !region_denylist_value_revokes_more(lost->value, won->value, 0);
+    if (revocation_markers_cover_lost_secret_write(s, lost, won))
         return true;
     if (lost->there != THERE_VALUE)
         return (won->there != THERE_VALUE && !deletion_may_be_undone(s, group, lost)) ||
@@ -177,7 +177,7 @@ static void erase_from_conflict(struct region_state *s, const struct kv_version 
     struct span header = span_of(bytes.data, bytes.len - c.value.len);
     struct kv_put put = { .key = arena_copy(arena, kv_key(v)),
                           .value = ARENA_JOIN(arena, header, e.value) };
-    region_begin_txn(s, later->time_ms, later->author);
+    region_begin_store_txn_if_needed(s, later->time_ms, later->author);
     enum err err = kv_put(s->kv, &put, &result);
     CHECK(err == ERR_OK);
 }
@@ -189,7 +189,7 @@ static void erase_from_earlier_conflicts(struct region_state *s, const struct re
 {
     enum { PAGE = 1000, HASH_DIGITS = 16 };
     struct arena arena;
-    if (!s->table->restore_rules || !secret_has_own_revocation_marker(s, lost))
+    if (!s->table->restore_rules || !secret_has_revocation_from_same_region(s, lost))
         return;
     arena_open_small(&arena, s->alloc);
     struct span end = conflict_key(lost, lost, &arena),
@@ -209,14 +209,14 @@ static void add(struct region_state *s, uint32_t group, const struct region_entr
 {
     struct region_entry write = *lost;
     struct arena arena;
-    bool archived = keyring_saves_archive_entry(s, lost);
+    bool archived = keyring_entry_holds_archived_transit_keys(s, lost);
     if (archived && won->there == THERE_DELETED)
         why = "revoked";
     bool revoked = why && !strcmp(why, "revoked");
     /* The encryption keys in a losing write are normally archived, so that they can still decrypt.
      * Revoked versions of a transit key must not decrypt, so they are kept only in the conflict. */
     bool revoked_key =
-        s->failover_rules && revoked && (archived || keyring_is_transit_key(lost->key));
+        s->failover_rules && revoked && (archived || store_key_holds_vault_transit_key(lost->key));
     bool may_exist = s->failover_rules && !won->there && deletion_may_be_undone(s, group, lost);
     if (!revoked)
         erase_from_earlier_conflicts(s, lost);
@@ -224,12 +224,12 @@ static void add(struct region_state *s, uint32_t group, const struct region_entr
         (!revoked_key && keyring_archive_keys_lost_in_conflict(s, lost, won)) ||
         takes_effect(s, group, lost, won) ||
         (lost->space == REGION_PART &&
-         !crdt_convert_conflict_to_client_op(s, &write, won, may_exist)))
+         !crdt_describe_lost_part_as_operation(s, &write, won, may_exist)))
         return;
     /* The losing value was local to this region before its prefix was shared. Other regions may
      * lose local values for the same key, so add our writer id and the write's time to keep the
      * conflict ids distinct. */
-    if ((!why || !lost->hlc) && region_entry_predates_replication(s, lost)) {
+    if ((!why || !lost->hlc) && region_entry_predates_prefix_sharing(s, lost)) {
         why = "local";
         write.hlc = region_hlc(lost->time_ms);
         write.origin = s->table->origin;
@@ -274,7 +274,7 @@ void conflict_add(struct region_state *s, uint32_t group, const struct region_en
 void conflict_remove(struct region_state *s, const struct region_entry *loser)
 {
     struct kv_delete_result gone;
-    region_begin_txn(s, loser->time_ms, loser->author);
+    region_begin_store_txn_if_needed(s, loser->time_ms, loser->author);
     struct kv_delete request = { .key = conflict_key(loser, loser, &s->out) };
     enum err err = kv_delete(s->kv, &request, &s->out, &gone);
     CHECK(err == ERR_OK);

@@ -87,18 +87,18 @@ struct region_entry region_entry_from_kv_version(const struct region_state *s,
 }
 
 struct region_entry region_entry_from_non_kv_item(const struct region_state *s,
-                                                  const struct non_kv_item *x)
+                                                  const struct non_kv_item *item)
 {
-    struct region_entry e = { .key = span_of(x->bytes, x->key_len),
-                              .space = x->space,
-                              .there = x->value_len ? THERE_VALUE : THERE_DELETED,
-                              .time_ms = x->time_ms,
-                              .author = span_of(x->bytes + x->key_len, x->author_len),
+    struct region_entry e = { .key = span_of(item->bytes, item->key_len),
+                              .space = item->space,
+                              .there = item->value_len ? THERE_VALUE : THERE_DELETED,
+                              .time_ms = item->time_ms,
+                              .author = span_of(item->bytes + item->key_len, item->author_len),
                               .count = 1,
                               .version = 1,
-                              .value =
-                                  span_of(x->bytes + x->key_len + x->author_len, x->value_len) };
-    read_stamp(s, x->stamp, &e);
+                              .value = span_of(item->bytes + item->key_len + item->author_len,
+                                               item->value_len) };
+    read_stamp(s, item->stamp, &e);
     return e;
 }
 
@@ -136,7 +136,7 @@ uint64_t region_entry_home_generation(const struct region_state *s, const struct
 {
     if (e->space == REGION_PART)
         return 0;
-    return regions_home_generation_at_record(
+    return regions_count_home_moves_before_record(
         s->table, e->space == REGION_KEY ? e->key : REGION_OWN_RULE, e->origin, e->number);
 }
 
@@ -178,7 +178,7 @@ static void store_auth(struct region_state *s, const struct region_entry *e)
 static void store_key(struct region_state *s, uint32_t group, const struct region_entry *e)
 {
     struct kv_delete_result gone;
-    region_begin_txn(s, e->time_ms, e->author);
+    region_begin_store_txn_if_needed(s, e->time_ms, e->author);
     if (e->there == THERE_VALUE) {
         struct kv_stamp stamp = region_entry_make_kv_stamp(s, group, e);
         struct kv_put put = { .key = e->key, .value = e->value, .type = e->type };
@@ -191,8 +191,8 @@ static void store_key(struct region_state *s, uint32_t group, const struct regio
 
 static void store_part(struct region_state *s, const struct region_entry *e)
 {
-    region_begin_txn(s, e->time_ms, e->author);
-    crdt_flush_pending_merge(s, crdt_key_from_part_name(e->key));
+    region_begin_store_txn_if_needed(s, e->time_ms, e->author);
+    crdt_store_previous_key_merged_value(s, crdt_key_from_part_name(e->key));
 }
 
 /* True if storing `e` would lose a discarded revocation marker that must be replicated again. The

@@ -159,8 +159,8 @@ void failover_epoch_bump_after_data_loss(struct region_state *s,
 /* The current range of version numbers (era.h) is unused on both sides of the fork, so `e` can take
  * a number from it. The range is computed from the region table's version, which rose when this
  * region switched to a new writer id. */
-void region_renumber_entry_after_fork(struct region_state *s, struct region_entry *e,
-                                      int64_t now_ms)
+void region_assign_new_entry_version_after_fork(struct region_state *s, struct region_entry *e,
+                                                int64_t now_ms)
 {
     const struct regions *r = s->table;
     const struct region_prefix_rule *rule =

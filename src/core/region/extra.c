@@ -112,15 +112,16 @@ void non_kv_items_visit(const struct region_state *s, uint8_t space, struct span
 }
 
 /* Removes the entry. Its bytes stay valid until the next command. */
-void non_kv_item_remove(struct region_state *s, struct non_kv_item *x)
+void non_kv_item_remove(struct region_state *s, struct non_kv_item *item)
 {
-    if (!x)
+    if (!item)
         return;
-    tree_remove(tree_of(s, x), &(struct extra_name){ x->space, span_of(x->bytes, x->key_len) });
-    s->tombstones -= !x->value_len;
-    s->held -= x->held;
-    x->until = ++s->tick;
-    VEC_PUSH(&s->ended, s->alloc, x);
+    tree_remove(tree_of(s, item),
+                &(struct extra_name){ item->space, span_of(item->bytes, item->key_len) });
+    s->tombstones -= !item->value_len;
+    s->held -= item->held;
+    item->until = ++s->tick;
+    VEC_PUSH(&s->ended, s->alloc, item);
 }
 
 /* Fills in x and appends it to its list as the newest entry. */
@@ -141,14 +142,14 @@ static void append(struct region_state *s, struct non_kv_item *x, const struct r
     g->last = x;
 }
 
-bool non_kv_item_update(struct region_state *s, struct non_kv_item *x, const struct region_entry *e,
-                        struct kv_stamp stamp)
+bool non_kv_item_update(struct region_state *s, struct non_kv_item *item,
+                        const struct region_entry *e, struct kv_stamp stamp)
 {
-    if (!x || x->until || x->held || s->pins.n || x->key_len != e->key.len ||
-        x->author_len != e->author.len || x->value_len != e->value.len)
+    if (!item || item->until || item->held || s->pins.n || item->key_len != e->key.len ||
+        item->author_len != e->author.len || item->value_len != e->value.len)
         return false;
-    unlink_extra(s, x);
-    append(s, x, e, stamp);
+    unlink_extra(s, item);
+    append(s, item, e, stamp);
     return true;
 }
 
@@ -186,12 +187,12 @@ static void count_as_held(struct region_state *s, struct non_kv_item *x)
     x->held = true;
 }
 
-void non_kv_item_update_tombstone_count(struct region_state *s, struct non_kv_item *x)
+void non_kv_item_update_tombstone_count(struct region_state *s, struct non_kv_item *item)
 {
-    struct region_entry e = region_entry_from_non_kv_item(s, x);
-    const struct group *g = &s->groups[x->list == AUTH_LIST ? AUTH_GROUP : x->list];
-    if (!x->value_len && !e.fate && entry_is_in_vector(&e, &g->stable))
-        count_as_held(s, x);
+    struct region_entry e = region_entry_from_non_kv_item(s, item);
+    const struct group *g = &s->groups[item->list == AUTH_LIST ? AUTH_GROUP : item->list];
+    if (!item->value_len && !e.fate && entry_is_in_vector(&e, &g->stable))
+        count_as_held(s, item);
 }
 
 static void note_forgotten(struct region_state *s, uint32_t group, const struct region_entry *e)

@@ -246,8 +246,9 @@ static bool has_version(struct secret *s, const struct secret_version *v, int64_
             (secret_deleted(same, time_ms) && secret_deleted(v, time_ms)));
 }
 
-bool secret_entry_is_superset_of(const struct region_entry *kept, const struct region_entry *loser,
-                                 struct arena *arena)
+bool secret_entry_has_all_versions_and_settings(const struct region_entry *kept,
+                                                const struct region_entry *loser,
+                                                struct arena *arena)
 {
     struct secret *a = ARENA_NEW(arena, struct secret), *b = ARENA_NEW(arena, struct secret);
     if (secret_read(kept->value, a) != ERR_OK || secret_read(loser->value, b) != ERR_OK)
@@ -317,10 +318,10 @@ static void list(const struct region_entry *e, bool deletions, struct arena *are
     buf_close(&w.out);
 }
 
-bool grants_remove_revoked(struct region_entry *e, const struct map *revoked, bool deletions,
-                           struct arena *arena)
+bool grants_remove_revoked(struct region_entry *e, const struct map *revoked,
+                           bool track_soft_deletes, struct arena *arena)
 {
-    struct walk w = { .arena = arena, .revoked = revoked, .deletions = deletions };
+    struct walk w = { .arena = arena, .revoked = revoked, .deletions = track_soft_deletes };
     buf_open(&w.out, arena->alloc);
     bool exists = walk_entry(&w, e);
     if (w.changed) {
@@ -347,14 +348,14 @@ static void index_ids(struct map *out, const uint64_t *ids, size_t n, struct are
         map_set(out, ids[i], no_replacement);
 }
 
-bool region_entry_has_grant(const struct region_entry *e, uint64_t grant_id, bool deletions,
-                            struct alloc *alloc)
+bool region_entry_has_grant(const struct region_entry *e, uint64_t grant_id,
+                            bool track_soft_deletes, struct alloc *alloc)
 {
     struct arena arena;
     struct grants all;
     bool found = false;
     arena_open_small(&arena, alloc);
-    list(e, deletions, &arena, &all);
+    list(e, track_soft_deletes, &arena, &all);
     for (size_t i = 0; i < all.ids.n; i++)
         found = found || all.ids.items[i] == grant_id;
     grants_close(&all, &arena);
@@ -363,7 +364,7 @@ bool region_entry_has_grant(const struct region_entry *e, uint64_t grant_id, boo
 }
 
 void grants_for_each_change(const struct region_entry *before, const struct region_entry *after,
-                            bool deletions, struct arena *arena, grant_change *changed,
+                            bool track_soft_deletes, struct arena *arena, grant_change *changed,
                             void *context)
 {
     struct grants was, is;
@@ -373,8 +374,8 @@ void grants_for_each_change(const struct region_entry *before, const struct regi
     /* Use the same timestamp for the old and the new entry. Otherwise a secret's version that
      * merely expired in between would look as if the write had revoked it. */
     earlier.time_ms = after->time_ms;
-    list(&earlier, deletions && exists, arena, &was);
-    list(after, deletions, arena, &is);
+    list(&earlier, track_soft_deletes && exists, arena, &was);
+    list(after, track_soft_deletes, arena, &is);
     index_ids(&old, was.ids.items, was.ids.n, arena);
     index_ids(&kept, is.ids.items, is.ids.n, arena);
     index_ids(&destroyed, is.destroyed.items, is.destroyed.n, arena);
@@ -496,7 +497,7 @@ struct span region_conflict_value_to_restore(const struct region_state *s,
 bool region_conflict_restore_may_undo_revocation(const struct region_conflict *c)
 {
     int row = row_of(c->space, c->key);
-    if (!c->lost.deleted && keyring_is_transit_archive_entry(c->key))
+    if (!c->lost.deleted && store_key_holds_archived_transit_key(c->key))
         return true;
     if (c->lost.deleted || row < 0)
         return false;

@@ -32,8 +32,8 @@ uint64_t grant_id_for_role(struct span role); /* Returns the grant id for member
  * second home region changed concurrently are not revoked. */
 uint64_t grant_id_for_secret_settings(const struct region_entry *e, struct arena *arena);
 
-bool region_entry_has_grant(const struct region_entry *e, uint64_t grant_id, bool deletions,
-                            struct alloc *alloc);
+bool region_entry_has_grant(const struct region_entry *e, uint64_t grant_id,
+                            bool track_soft_deletes, struct alloc *alloc);
 /* true if e has any grant */
 bool region_entry_grants_any_access(const struct region_entry *e, struct arena *arena);
 
@@ -41,13 +41,13 @@ bool region_entry_grants_any_access(const struct region_entry *e, struct arena *
  * is a revoked password. */
 typedef void grant_change(void *context, uint64_t id, bool revoked, struct span replacement);
 void grants_for_each_change(const struct region_entry *before, const struct region_entry *after,
-                            bool deletions, struct arena *arena, grant_change *changed,
+                            bool track_soft_deletes, struct arena *arena, grant_change *changed,
                             void *context);
 
 /* Removes from e the grants whose ids are keys of `revoked`, and returns true if any was removed.
  * Each map value points to a span. For a revoked password, the span is the new password's hash. */
-bool grants_remove_revoked(struct region_entry *e, const struct map *revoked, bool deletions,
-                           struct arena *arena);
+bool grants_remove_revoked(struct region_entry *e, const struct map *revoked,
+                           bool track_soft_deletes, struct arena *arena);
 
 /* Raises the update time of the secret `e` to e->time_ms. Call it after grants_remove_revoked has
  * soft-deleted versions. They then count as deleted even on a member whose clock has not reached
@@ -55,5 +55,6 @@ bool grants_remove_revoked(struct region_entry *e, const struct map *revoked, bo
 void secret_entry_advance_update_time(struct region_entry *e, struct arena *arena);
 
 /* True if the secret `kept` has the settings and versions of `loser`, each in the same state. */
-bool secret_entry_is_superset_of(const struct region_entry *kept, const struct region_entry *loser,
-                                 struct arena *arena);
+bool secret_entry_has_all_versions_and_settings(const struct region_entry *kept,
+                                                const struct region_entry *loser,
+                                                struct arena *arena);

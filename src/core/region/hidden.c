@@ -40,9 +40,9 @@ static struct span encode(struct region_state *s, const struct region_entry *e)
     return buf_all(&s->scratch);
 }
 
-void anti_entropy_save_undo_entry(struct region_state *s, uint32_t group,
-                                  const struct region_entry *local,
-                                  const struct region_entry *remote)
+void anti_entropy_back_up_entry_for_abort(struct region_state *s, uint32_t group,
+                                          const struct region_entry *local,
+                                          const struct region_entry *remote)
 {
     const struct region_vector *applied = &s->groups[group].applied;
     if (!s->recovery_rules || !remote->there || entry_is_in_vector(remote, applied))
@@ -59,9 +59,9 @@ static void store_if_newer(struct region_state *s, uint32_t group, const struct 
         store(s, group, here, encode(s, loser));
 }
 
-void anti_entropy_update_undo_entry(struct region_state *s, uint32_t group,
-                                    const struct region_entry *local,
-                                    const struct region_entry *loser)
+void anti_entropy_back_up_loser_for_abort(struct region_state *s, uint32_t group,
+                                          const struct region_entry *local,
+                                          const struct region_entry *loser)
 {
     if (s->recovery_rules && !entry_is_in_vector(local, &s->groups[group].applied))
         store_if_newer(s, group, local, loser);

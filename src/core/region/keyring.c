@@ -11,7 +11,7 @@ static void keep(struct region_state *s, struct keyring_entry e, const struct re
     struct kv_put_result result;
     if (!e.name.len || kv_get(s->kv, e.name, 0))
         return;
-    region_begin_txn(s, won->time_ms, won->author);
+    region_begin_store_txn_if_needed(s, won->time_ms, won->author);
     enum err err = kv_put(s->kv, &(struct kv_put){ .key = e.name, .value = e.value }, &result);
     CHECK(err == ERR_OK);
 }
@@ -52,7 +52,7 @@ static bool has_deleted_version(struct region_state *s, struct span ring_key, st
     struct entry_list markers =
         entries_below(s, keyring_archive_key_prefix(KEYRING_DELETED, ring_key, &s->out));
     for (size_t i = 0; !found && i < markers.entries.n; i++)
-        found = keyring_marker_lists_any(markers.entries.items[i].value, &keys);
+        found = keyring_deletion_record_has_any_key(markers.entries.items[i].value, &keys);
     VEC_CLOSE(&markers.entries, s->alloc);
     return found;
 }
@@ -61,9 +61,9 @@ static void save_if_hidden(struct region_state *s, const struct region_entry *ar
                            const struct region_entry *marker)
 {
     struct secret_keys keys;
-    if (keyring_is_transit_archive_entry(archived->key) &&
+    if (store_key_holds_archived_transit_key(archived->key) &&
         secret_keys_read(archived->value, &s->out, &keys) == ERR_OK &&
-        keyring_marker_lists_any(marker->value, &keys))
+        keyring_deletion_record_has_any_key(marker->value, &keys))
         conflict_add(s, AUTH_GROUP, archived, marker, "revoked");
 }
 
@@ -73,15 +73,15 @@ void keyring_save_hidden_versions(struct region_state *s, struct span key)
     enum { HASH_DIGITS = 16 };
     const size_t skip = strlen(KEYRING_DELETED);
     bool is_marker = span_starts(key, SPAN(KEYRING_DELETED)) && key.len > skip + HASH_DIGITS;
-    if (!s->rejoin_rules || !(is_marker || keyring_is_transit_archive_entry(key)))
+    if (!s->rejoin_rules || !(is_marker || store_key_holds_archived_transit_key(key)))
         return;
     struct region_entry e = region_entry_find(s, REGION_KEY, key);
     struct span prefix =
-        is_marker ? ARENA_JOIN(&s->out, SPAN(KEYRING_KEPT),
-                               span_of(key.data + skip, key.len - skip - HASH_DIGITS))
-                  : keyring_archive_key_prefix(KEYRING_DELETED,
-                                               keyring_transit_key_of_archive_entry(key, &s->out),
-                                               &s->out);
+        is_marker
+            ? ARENA_JOIN(&s->out, SPAN(KEYRING_KEPT),
+                         span_of(key.data + skip, key.len - skip - HASH_DIGITS))
+            : keyring_archive_key_prefix(
+                  KEYRING_DELETED, keyring_archive_path_to_transit_key_path(key, &s->out), &s->out);
     struct entry_list others = entries_below(s, prefix);
     for (size_t i = 0; i < others.entries.n; i++) {
         const struct region_entry *other = &others.entries.items[i];
@@ -113,8 +113,8 @@ bool keyring_archive_keys_lost_in_conflict(struct region_state *s, const struct 
         struct keyring_entry again = { ARENA_JOIN(&s->out, SPAN(KEYRING_NEW), rest), loser->value };
         if (winner->there != THERE_NOTHING)
             return true;
-        if (keyring_is_transit_archive_entry(loser->key) &&
-            has_deleted_version(s, keyring_transit_key_of_archive_entry(loser->key, &s->out),
+        if (store_key_holds_archived_transit_key(loser->key) &&
+            has_deleted_version(s, keyring_archive_path_to_transit_key_path(loser->key, &s->out),
                                 loser->value))
             conflict_add(s, region_entry_group_id(s, loser), loser, winner, "revoked");
         else
@@ -124,7 +124,8 @@ bool keyring_archive_keys_lost_in_conflict(struct region_state *s, const struct 
     struct keyring_loss loss = keyring_find_keys_lost_in_conflict(
         loser->key, loser->value, winner->there == THERE_VALUE ? winner->value : SPAN_NONE,
         winner->there == THERE_DELETED, &s->out);
-    if (keyring_is_transit_key(loser->key) && has_deleted_version(s, loser->key, loss.keep.value)) {
+    if (store_key_holds_vault_transit_key(loser->key) &&
+        has_deleted_version(s, loser->key, loss.keep.value)) {
         conflict_add(s, AUTH_GROUP, loser, winner, "revoked");
         return true;
     }
@@ -133,13 +134,14 @@ bool keyring_archive_keys_lost_in_conflict(struct region_state *s, const struct 
 }
 
 /* Older releases drop a deleted archive entry, and all members must agree. */
-bool keyring_saves_archive_entry(const struct region_state *s, const struct region_entry *e)
+bool keyring_entry_holds_archived_transit_keys(const struct region_state *s,
+                                               const struct region_entry *e)
 {
     return s->archive_rules && e->space == REGION_KEY && e->there == THERE_VALUE &&
-           keyring_is_transit_archive_entry(e->key);
+           store_key_holds_archived_transit_key(e->key);
 }
 
-int64_t region_transit_min_available_version(struct span value, struct arena *arena)
+int64_t region_parse_transit_key_min_version(struct span value, struct arena *arena)
 {
     struct secret_keys keys;
     char why[JSONR_WHY_MAX];
@@ -156,8 +158,8 @@ int64_t region_transit_min_available_version(struct span value, struct arena *ar
 static bool destroys_versions(struct region_state *s, struct span before, struct span after)
 {
     return keyring_update_drops_versions(before, after, &s->out) ||
-           (s->rejoin_rules && region_transit_min_available_version(after, &s->out) >
-                                   region_transit_min_available_version(before, &s->out));
+           (s->rejoin_rules && region_parse_transit_key_min_version(after, &s->out) >
+                                   region_parse_transit_key_min_version(before, &s->out));
 }
 
 /* If `incoming` destroys versions of a transit key during a possible split brain, saves the old key
@@ -167,14 +169,15 @@ static bool destroys_versions(struct region_state *s, struct span before, struct
 void keyring_back_up_before_key_deletion(struct region_state *s, const struct region_entry *local,
                                          const struct region_entry *incoming)
 {
-    if (keyring_saves_archive_entry(s, local) && !local->fate && incoming->there != THERE_VALUE) {
-        struct region_entry ring = { .key = keyring_transit_key_of_archive_entry(local->key,
-                                                                                 &s->out) };
+    if (keyring_entry_holds_archived_transit_keys(s, local) && !local->fate &&
+        incoming->there != THERE_VALUE) {
+        struct region_entry ring = { .key = keyring_archive_path_to_transit_key_path(local->key,
+                                                                                     &s->out) };
         if (region_write_may_be_split_brain(s, &ring))
             conflict_add(s, region_entry_group_id(s, local), local, incoming, "revoked");
     }
     if (s->failover_rules && local->space == REGION_KEY && local->there == THERE_VALUE &&
-        !local->fate && keyring_is_transit_key(local->key) &&
+        !local->fate && store_key_holds_vault_transit_key(local->key) &&
         region_write_may_be_split_brain(s, local) &&
         destroys_versions(s, local->value, incoming->value))
         conflict_add(s, AUTH_GROUP, local, incoming, "revoked");

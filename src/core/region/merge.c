@@ -29,7 +29,7 @@ void replication_positions_encode(const struct region_state *s, uint32_t group, 
             buf_u64(out, row->ahead.chain);
         region_vector_encode(whole ? &row->seen : &(struct region_vector){ 0 }, out);
     }
-    region_encode_home_entries(s->table, whole ? group : UINT32_MAX, out);
+    region_encode_prefix_homes(s->table, whole ? group : UINT32_MAX, out);
 }
 
 bool replication_positions_decode(struct span bytes, struct arena *arena,
@@ -79,7 +79,7 @@ static bool heads_acceptable(const struct region_state *s, uint32_t group,
 
 /* True if an anti-entropy run is unfinished in some group, or discarded writes have not been
  * replaced yet. Old versions in the store may then be needed to undo writes
- * (anti_entropy_find_undo_entry). */
+ * (anti_entropy_find_backed_up_entry). */
 static bool has_unsettled_group(const struct region_state *s)
 {
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
@@ -204,8 +204,8 @@ static bool valid_before(const struct region_state *s, struct span key, int64_t 
  *
  * Older deletions in the history do not say which record wrote them, so they are assumed not to
  * have been discarded. */
-bool anti_entropy_find_undo_entry(const struct region_state *s, const struct region_entry *local,
-                                  struct region_entry *out)
+bool anti_entropy_find_backed_up_entry(const struct region_state *s,
+                                       const struct region_entry *local, struct region_entry *out)
 {
     const struct kv_version *v;
     if (local->fate != FATE_REVIEW ||
@@ -226,10 +226,11 @@ static void replace(struct region_state *s, uint32_t group, const struct region_
     /* An entry that was replicated under the prefix's previous sharing rule can be replaced without
      * a conflict. All regions had it when the rule changed, so the source's entry is the same or
      * newer. */
-    bool superseded = theirs->there && region_entry_replicated_under_old_rule(s, here);
-    anti_entropy_save_undo_entry(s, group, here, theirs);
+    bool superseded = theirs->there && region_entry_was_replicated_by_old_rule(s, here);
+    anti_entropy_back_up_entry_for_abort(s, group, here, theirs);
     region_entry_store(s, group, theirs);
-    if (conflict || (s->table->restore_rules && region_resent_entry_is_stale(s, theirs, here)) ||
+    if (conflict ||
+        (s->table->restore_rules && region_resent_entry_is_older_than_local(s, theirs, here)) ||
         (here->fate > FATE_DROP && !superseded && anti_entropy_must_discard_entry(s, group, here)))
         conflict_add(s, group, here, theirs, NULL);
     else
@@ -243,7 +244,7 @@ static void merge(struct region_state *s, uint32_t group, const struct region_en
     struct region_entry here = region_entry_find(s, theirs->space, theirs->key);
     bool known_here = entry_is_in_vector(theirs, &g->applied);
     bool known_there = entry_is_in_vector(&here, &g->theirs);
-    if (denylist_local_entry_is_stricter(s, &here, theirs))
+    if (denylist_local_entry_revokes_more(s, &here, theirs))
         return;
     if (!theirs->there) {
         if (here.fate ? anti_entropy_must_discard_entry(s, group, &here)
@@ -277,7 +278,7 @@ static bool replace_outdated(struct region_state *s, uint32_t group,
                              const struct region_entry *theirs)
 {
     struct region_entry here = region_entry_find(s, theirs->space, theirs->key);
-    if (!(region_entry_predates_replication(s, &here) ||
+    if (!(region_entry_predates_prefix_sharing(s, &here) ||
           region_entry_was_resent_after_rule_change(s, &here)) ||
         !anti_entropy_must_discard_entry(s, group, &here))
         return false;
@@ -310,7 +311,7 @@ enum err anti_entropy_merge_entry(struct region_state *s, const struct region_co
     else if (!c->flag || !replace_outdated(s, c->group, &e))
         merge(s, c->group, &e, s->recovery_rules && c->number);
     if (e.there == THERE_DELETED && !entry_is_in_vector(&e, &g->applied))
-        s->deleted_user = revocation_get_deleted_user(s, &e);
+        s->deleted_user = revocation_marker_get_deleted_user_name(s, &e);
     return ERR_OK;
 }
 

@@ -49,8 +49,8 @@ static bool visit_record(void *context, struct span key, const struct kv_version
     return true;
 }
 
-void mount_list_keys_for_marker(const struct region_state *s, struct span marker_key,
-                                struct arena *arena, struct revocation_children *out)
+void mount_list_keys_for_revocation_marker(const struct region_state *s, struct span marker_key,
+                                           struct arena *arena, struct revocation_children *out)
 {
     struct search x = { span_from(marker_key, strlen(MOUNT_MARKERS)), arena, out };
     kv_scan(s->kv, SPAN(MOUNT_RECORDS), 0, visit_record, &x);

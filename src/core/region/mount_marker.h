@@ -16,8 +16,8 @@ struct span mount_revocation_marker_key(const struct region_state *s, const stru
 bool mount_write_is_remount(const struct region_entry *before, const struct region_entry *after);
 /* The inverse of mount_revocation_marker_key: given a UUID-based marker key, appends the keys of
  * the mount records that may have that UUID. */
-void mount_list_keys_for_marker(const struct region_state *s, struct span marker_key,
-                                struct arena *arena, struct revocation_children *out);
+void mount_list_keys_for_revocation_marker(const struct region_state *s, struct span marker_key,
+                                           struct arena *arena, struct revocation_children *out);
 /* If the marker key names a built-in auth method that is active but has no stored record, returns
  * that method's default mount record. Otherwise returns an empty entry. */
 struct region_entry mount_get_builtin_auth_record(const struct region_state *s, struct span key,

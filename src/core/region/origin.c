@@ -29,7 +29,7 @@ static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin,
     s->rows.items[index].chain = to.chain;
     s->rows.items[index].forgotten = forgotten < to.number ? forgotten : to.number;
     region_vector_close(&s->rows.items[old].seen, s->alloc);
-    region_drop_chain_hashes(s, &s->rows.items[old], UINT64_MAX);
+    region_drop_chain_hashes_up_to(s, &s->rows.items[old], UINT64_MAX);
     region_vector_set(&g->applied, s->alloc, origin, to.number);
     if (region_vector_get(&g->stable, origin) > to.number)
         region_vector_set(&g->stable, s->alloc, origin, to.number);
@@ -160,8 +160,8 @@ void writer_id_on_region_table_change(struct region_state *s,
         }
 }
 
-void region_on_history_diverged(struct region_state *s, const struct region_command *c,
-                                int64_t now_ms)
+void region_apply_fork_detected_command(struct region_state *s, const struct region_command *c,
+                                        int64_t now_ms)
 {
     const struct group *g = &s->groups[c->group];
     uint64_t applied = region_vector_get(&g->applied, c->origin);
@@ -249,7 +249,7 @@ static struct first_record first_record(struct region_state *s, uint32_t group,
     for (size_t i = 0; i < r->turns.n; i++) {
         const struct home_generation *t = &r->turns.items[i];
         if (t->origin == r->origin &&
-            region_home_entry_is_in_group(r, &r->homes.items[t->home], group))
+            region_prefix_home_is_in_group(r, &r->homes.items[t->home], group))
             held[n++] = (struct region_held){ home_prefix(&r->homes.items[t->home]), t->turn };
     }
     out.ops[0] = (struct region_op){ .kind = REGION_OP_ORIGIN,
@@ -258,7 +258,7 @@ static struct first_record first_record(struct region_state *s, uint32_t group,
     for (size_t i = 0; i < r->homes.n && out.n < REGION_OPS_MAX; i++) {
         const struct prefix_home *h = &r->homes.items[i];
         if (h->mark.origin != r->origin || h->mark.number <= end->common.number ||
-            !region_home_entry_is_in_group(r, h, group))
+            !region_prefix_home_is_in_group(r, h, group))
             continue;
         buf_reset(&s->scratch);
         buf_sized(&s->scratch, home_prefix(h));
@@ -309,7 +309,7 @@ enum err region_switch_to_new_writer_id(struct region_state *s, const struct reg
     return ERR_OK;
 }
 
-void region_resume_writes(struct region_state *s)
+void region_unfreeze_writes(struct region_state *s)
 {
     for (size_t i = 0; i < s->rows.n; i++)
         if (s->rows.items[i].fate == FATE_REISSUE)

@@ -25,41 +25,44 @@ struct region_snapshot *region_snapshot_open(struct region_state *s, uint32_t gr
     return p;
 }
 
-void region_snapshot_close(struct region_snapshot *p)
+void region_snapshot_close(struct region_snapshot *snapshot)
 {
-    if (!p)
+    if (!snapshot)
         return;
-    struct region_state *s = p->state;
+    struct region_state *s = snapshot->state;
     for (size_t i = 0; s && i < s->pins.n; i++)
-        if (s->pins.items[i] == p) {
+        if (s->pins.items[i] == snapshot) {
             s->pins.items[i] = s->pins.items[--s->pins.n];
             kv_unpin_revision(s->kv);
         }
-    buf_close(&p->at);
-    mem_free(p->alloc, p, sizeof(*p));
+    buf_close(&snapshot->at);
+    mem_free(snapshot->alloc, snapshot, sizeof(*snapshot));
 }
 
-bool region_snapshot_is_valid(const struct region_snapshot *p)
+bool region_snapshot_is_valid(const struct region_snapshot *snapshot)
 {
-    return p->state && p->epoch == state_table(p->state)->epoch && p->rewinds == p->state->rewinds;
+    return snapshot->state && snapshot->epoch == state_table(snapshot->state)->epoch &&
+           snapshot->rewinds == snapshot->state->rewinds;
 }
 
-void region_snapshot_restart_scan(struct region_snapshot *p)
+void region_snapshot_restart_scan(struct region_snapshot *snapshot)
 {
-    p->rule = p->list = 0;
-    p->extra = NULL;
-    buf_reset(&p->at);
+    snapshot->rule = snapshot->list = 0;
+    snapshot->extra = NULL;
+    buf_reset(&snapshot->at);
 }
 
-const struct non_kv_item *region_snapshot_next_non_kv_item(struct region_snapshot *p)
+const struct non_kv_item *region_snapshot_next_non_kv_item(struct region_snapshot *snapshot)
 {
-    for (; p->list <= REGION_GROUPS_MAX; p->list++, p->extra = NULL) {
-        if (p->group && p->group != (p->list == AUTH_LIST ? AUTH_GROUP : p->list))
+    for (; snapshot->list <= REGION_GROUPS_MAX; snapshot->list++, snapshot->extra = NULL) {
+        if (snapshot->group &&
+            snapshot->group != (snapshot->list == AUTH_LIST ? AUTH_GROUP : snapshot->list))
             continue;
-        const struct non_kv_item *x = p->extra ? p->extra->next : p->state->groups[p->list].first;
-        for (; x && x->since <= p->tick; x = x->next)
-            if (!x->until || x->until > p->tick)
-                return p->extra = x;
+        const struct non_kv_item *x =
+            snapshot->extra ? snapshot->extra->next : snapshot->state->groups[snapshot->list].first;
+        for (; x && x->since <= snapshot->tick; x = x->next)
+            if (!x->until || x->until > snapshot->tick)
+                return snapshot->extra = x;
     }
     return NULL;
 }
@@ -99,25 +102,27 @@ static bool visit_key(void *context, struct span key, const struct kv_version *v
     return true;
 }
 
-bool region_snapshot_scan_step(struct region_snapshot *p, pin_visit *visit, void *context)
+bool region_snapshot_scan_step(struct region_snapshot *snapshot, pin_visit *visit, void *context)
 {
-    CHECK(region_snapshot_is_valid(p));
-    const struct region_table *t = state_table(p->state);
-    struct pin_walk w = { .pin = p, .visit = visit, .context = context, .budget = PIN_STEP };
-    for (; p->rule <= t->n_rules; p->rule++, buf_reset(&p->at)) {
-        w.conflicts = p->rule == t->n_rules;
-        if (!w.conflicts && (t->rules[p->rule].group != p->group || t->rules[p->rule].type))
+    CHECK(region_snapshot_is_valid(snapshot));
+    const struct region_table *t = state_table(snapshot->state);
+    struct pin_walk w = { .pin = snapshot, .visit = visit, .context = context, .budget = PIN_STEP };
+    for (; snapshot->rule <= t->n_rules; snapshot->rule++, buf_reset(&snapshot->at)) {
+        w.conflicts = snapshot->rule == t->n_rules;
+        if (!w.conflicts &&
+            (t->rules[snapshot->rule].group != snapshot->group || t->rules[snapshot->rule].type))
             continue;
-        w.prefix = w.conflicts ? keys_prefix(KEYS_CONFLICT) : t->rules[p->rule].prefix;
-        kv_scan(p->state->kv, p->at.len ? buf_all(&p->at) : w.prefix, p->revision, visit_key, &w);
+        w.prefix = w.conflicts ? keys_prefix(KEYS_CONFLICT) : t->rules[snapshot->rule].prefix;
+        kv_scan(snapshot->state->kv, snapshot->at.len ? buf_all(&snapshot->at) : w.prefix,
+                snapshot->revision, visit_key, &w);
         if (w.paused)
             return true;
     }
     while (w.budget) {
-        const struct non_kv_item *x = region_snapshot_next_non_kv_item(p);
+        const struct non_kv_item *x = region_snapshot_next_non_kv_item(snapshot);
         if (!x)
             return false;
-        struct region_entry e = region_entry_from_non_kv_item(p->state, x);
+        struct region_entry e = region_entry_from_non_kv_item(snapshot->state, x);
         w.budget--;
         if (!(x->space & SPACE_HIDDEN))
             visit_and_charge(&w, &e);

@@ -101,12 +101,13 @@ static bool may_vote(const struct region_state *s, uint32_t group)
            !region_is_catching_up(s, group);
 }
 
-bool region_try_vote_on_quorum_request(const struct region_sync *sync, struct span to,
-                                       const struct region_poll *p, struct buf *out)
+bool region_answer_quorum_poll_if_ready(const struct region_sync *sync,
+                                        struct span requesting_region, const struct region_poll *p,
+                                        struct buf *out)
 {
     const struct region_state *s = *sync->state;
     if (!may_vote(s, p->group) || state_table(s)->epoch != p->epoch ||
-        !region_is_in_replication_group(state_table(s), to, p->group) ||
+        !region_is_in_replication_group(state_table(s), requesting_region, p->group) ||
         !has_heads(sync, p->group, p->heads))
         return false;
     write_own_heads(s, p->group, out);
@@ -238,7 +239,7 @@ static bool lacks_takeover(const struct region_state *s, uint32_t group,
 {
     const struct regions *r = s->table;
     for (const struct prefix_home *h = r->homes.items; h < r->homes.items + r->homes.n; h++)
-        if (h->turn && h->mark.origin == r->origin && region_home_entry_is_in_group(r, h, group) &&
+        if (h->turn && h->mark.origin == r->origin && region_prefix_home_is_in_group(r, h, group) &&
             h->mark.number > region_vector_get(v, r->origin))
             return true;
     return false;
@@ -297,7 +298,7 @@ static enum region_quorum_step begin_run(struct region_quorum *q, bool early)
     return REGION_QUORUM_RUN;
 }
 
-bool region_quorum_skipped_catch_up(const struct region_quorum *q)
+bool region_quorum_request_ran_without_catch_up(const struct region_quorum *q)
 {
     return q->early;
 }

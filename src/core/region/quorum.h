@@ -73,7 +73,7 @@ enum region_quorum_step region_quorum_step(struct region_quorum *q, int64_t now_
 void region_quorum_on_request_executed(struct region_quorum *q, bool state_is_loaded,
                                        int64_t now_ms);
 /* True if the request ran without first catching up with a majority of regions. */
-bool region_quorum_skipped_catch_up(const struct region_quorum *q);
+bool region_quorum_request_ran_without_catch_up(const struct region_quorum *q);
 void region_quorum_on_vote(struct region_quorum *q, struct span from, uint64_t id,
                            struct span positions);
 
@@ -85,12 +85,13 @@ bool region_is_caught_up_after_failover(struct region_sync *sync, uint32_t group
 /* True if a write of this request may have been discarded and stored as a conflict. That happens if
  * the home region was moved by force, the writing region was expelled, or a concurrent revocation
  * won. */
-bool region_request_may_have_conflicted(const struct region_state *s, const uint8_t *id,
-                                        struct arena *arena);
+bool region_request_may_have_lost_a_write(const struct region_state *s, const uint8_t *request_id,
+                                          struct arena *arena);
 
 /*
  * Returns true if another region's quorum poll can be answered now, and then appends this region's
  * replication positions to `out`.
  */
-bool region_try_vote_on_quorum_request(const struct region_sync *sync, struct span to,
-                                       const struct region_poll *p, struct buf *out);
+bool region_answer_quorum_poll_if_ready(const struct region_sync *sync,
+                                        struct span requesting_region, const struct region_poll *p,
+                                        struct buf *out);

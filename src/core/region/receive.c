@@ -47,7 +47,7 @@ enum region_outcome region_dry_run_record(const struct region_state *s, uint32_t
      * too, because anti-entropy may have copied the earlier records without them. */
     return region_has_applied_version_vector(s, group, &r->deps) &&
                    region_has_applied_version_vector(
-                       s, group, region_writer_version_vector(s, group, writer_id))
+                       s, group, region_writer_last_known_version_vector(s, group, writer_id))
                ? REGION_APPLIED
                : REGION_DEPS;
 }
@@ -56,30 +56,31 @@ static bool deps_proposed(const struct region_state *s, const struct region_rece
 {
     const struct region_vector *deps = &a->record->deps;
     for (size_t i = 0; i < deps->n; i++)
-        if (region_resolve_dependency_record_number(s, a->group, deps->items[i]) >
+        if (region_record_number_needed_by_dependency(s, a->group, deps->items[i]) >
             a->proposed(a->context, a->group, deps->items[i].origin))
             return false;
     return true;
 }
 
-enum region_admission region_may_propose_remote_record(const struct region_state *s,
-                                                       const struct region_received_record *a)
+enum region_admission
+region_may_propose_remote_record(const struct region_state *s,
+                                 const struct region_received_record *received)
 {
-    enum region_outcome outcome =
-        region_dry_run_record(s, a->group, a->origin, a->chain, a->record);
-    if (a->record->unknown)
+    enum region_outcome outcome = region_dry_run_record(s, received->group, received->origin,
+                                                        received->chain, received->record);
+    if (received->record->unknown)
         return REGION_WAIT_RELEASE;
     if (outcome == REGION_EPOCH)
         return REGION_WAIT_EPOCH;
     if (outcome == REGION_OWN || outcome == REGION_ENDED || outcome == REGION_BUSY)
         return REGION_WAIT;
-    if (region_clock_skew_wait_ms(s, a->record->hlc, a->wall_ms))
+    if (region_clock_skew_wait_ms(s, received->record->hlc, received->wall_ms))
         return REGION_WAIT_CLOCK;
     /* Some earlier records are in the Raft log but not applied yet. A gap or hash mismatch against
      * the applied state is then expected, so check only that this record's dependencies have been
      * proposed. */
-    if (a->proposed)
-        return deps_proposed(s, a) ? REGION_PROPOSE : REGION_WAIT;
+    if (received->proposed)
+        return deps_proposed(s, received) ? REGION_PROPOSE : REGION_WAIT;
     if (outcome == REGION_DEPS)
         return REGION_WAIT;
     return outcome == REGION_APPLIED ? REGION_PROPOSE : REGION_RESUBSCRIBE;
@@ -100,8 +101,9 @@ static bool had_seen(const struct region_state *s, uint32_t group, const struct 
         region_find_retired_writer_id(state_table(s), group, here->origin);
     if (e && e->rewinds && r->epoch < e->epoch && here->number > e->common)
         return false;
-    return entry_is_in_vector(here, r->ahead ? &r->applied
-                                             : region_writer_version_vector(s, group, op->origin));
+    return entry_is_in_vector(
+        here,
+        r->ahead ? &r->applied : region_writer_last_known_version_vector(s, group, op->origin));
 }
 
 static void receive_entry(struct region_state *s, uint32_t group, const struct region_entry *op,
@@ -118,14 +120,14 @@ static void receive_entry(struct region_state *s, uint32_t group, const struct r
     if (order > 0) {
         region_entry_store(s, group, op);
         if (entry_is_valid(&here) ? !had_seen(s, group, op, r, &here)
-                                  : region_entry_predates_replication(s, &here) ||
-                                        region_resent_entry_is_stale(s, op, &here))
+                                  : region_entry_predates_prefix_sharing(s, &here) ||
+                                        region_resent_entry_is_older_than_local(s, op, &here))
             conflict_add(s, group, &here, op, NULL);
         else
             keyring_back_up_before_key_deletion(s, &here, op);
         return;
     }
-    anti_entropy_update_undo_entry(s, group, &here, op);
+    anti_entropy_back_up_loser_for_abort(s, group, &here, op);
     /* `op` is older than the local entry `here`, but that is a conflict only if the two were
      * concurrent. They need not be if anti-entropy copied `here` from a region that had already
      * applied `op`. */
@@ -197,7 +199,7 @@ enum err region_apply_remote_record(struct region_state *s, const struct region_
     if (*outcome != REGION_APPLIED)
         return ERR_OK;
     region_record_request_id(s, r.request, kv_revision(s->kv) + 1, r.time_ms);
-    region_begin_txn(s, r.time_ms, r.author);
+    region_begin_store_txn_if_needed(s, r.time_ms, r.author);
     region_advance_applied_position(s, c->group, c->origin, &r, c->bytes);
     for (size_t i = 0; i < r.n_ops; i++)
         receive_op(s, c, &r, &r.ops[i]);

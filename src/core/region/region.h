@@ -189,8 +189,9 @@ uint64_t region_get_applied_chain_hash(const struct region_state *s, uint32_t gr
                                        uint64_t writer_id);
 /* Returns the version vector that the writer `writer_id` had when it wrote its last applied
  * record. */
-const struct region_vector *region_writer_version_vector(const struct region_state *s,
-                                                         uint32_t group, uint64_t writer_id);
+const struct region_vector *region_writer_last_known_version_vector(const struct region_state *s,
+                                                                    uint32_t group,
+                                                                    uint64_t writer_id);
 uint64_t region_last_hlc(const struct region_state *s);
 /* Returns the cluster id most recently carried by a region command, or 0. */
 uint64_t region_cluster_id(const struct region_state *s);
@@ -230,8 +231,8 @@ enum region_outcome region_dry_run_record(const struct region_state *s, uint32_t
                                           const struct region_record *r);
 /* Returns the record number that must be applied to satisfy a dependency. If the dependency's
  * writer id is retired, the number is capped at its final record. */
-uint64_t region_resolve_dependency_record_number(const struct region_state *s, uint32_t group,
-                                                 struct region_record_id dep);
+uint64_t region_record_number_needed_by_dependency(const struct region_state *s, uint32_t group,
+                                                   struct region_record_id dep);
 /* Returns how many of the records that the vector names are permanently lost. */
 uint64_t region_count_lost_records(const struct region_state *s, uint32_t group,
                                    const struct region_vector *v);
@@ -275,7 +276,7 @@ struct region_stats region_get_stats(const struct region_state *s);
  * them. region_find_revision_by_request_id returns the local revision of the write with the given
  * id, or 0 if the id is unknown. */
 enum { REGION_REQUEST_MS = 600000, REGION_REQUESTS_MAX = 100000 };
-int64_t region_find_revision_by_request_id(const struct region_state *s, const uint8_t *id);
+int64_t region_find_revision_by_request_id(const struct region_state *s, const uint8_t *request_id);
 
 /* ---- entries ---- */
 
@@ -342,14 +343,14 @@ bool region_conflict_is_for_deleted_secret(const struct region_state *s,
  * that was revoked or destroyed. */
 bool region_conflict_restore_may_undo_revocation(const struct region_conflict *c);
 /* Returns the setting min_available_version of a stored transit key, or 0 if it has none. */
-int64_t region_transit_min_available_version(struct span value, struct arena *arena);
+int64_t region_parse_transit_key_min_version(struct span value, struct arena *arena);
 
 /* True for the key of a revoked token or mesh certificate (denylist.c). */
 bool region_is_denylist_key(struct span key);
 /* True if `value`, the losing value of a denylist key, revokes more than the key's `current` value.
  * For that, `value` must not have expired, and `current` must either be empty or only schedule a
  * revocation that `value` makes immediate. */
-bool region_denylist_value_is_stricter(struct span value, struct span current, int64_t now_ms);
+bool region_denylist_value_revokes_more(struct span value, struct span current, int64_t now_ms);
 
 /* True for the key of a revocation marker: an internal tombstone that replicates a revocation
  * (revocation.c). Users never write such keys. */

@@ -74,7 +74,7 @@ int region_relay_choose_source(struct region_relay *r, const struct region_relay
     return chosen;
 }
 
-void region_relay_on_records(struct region_relay *r)
+void region_relay_on_records_received(struct region_relay *r)
 {
     r->wanting_ms = 0;
 }

@@ -39,7 +39,7 @@ struct region_relay {
 /* Returns the index of the offer to receive the writer's records from, or -1. Call every 100 ms. */
 int region_relay_choose_source(struct region_relay *r, const struct region_relay_candidates *c,
                                int64_t now_ms);
-void region_relay_on_records(struct region_relay *r); /* Call when records have arrived. */
+void region_relay_on_records_received(struct region_relay *r); /* Call when records have arrived. */
 /* Call when the source region cannot send the next records. */
 void region_relay_on_records_unavailable(struct region_relay *r, int64_t now_ms);
 
@@ -74,5 +74,6 @@ enum region_admission {
  * A record that could be applied now (region_dry_run_record) must be admitted, unless its
  * timestamp is in the future (REGION_WAIT_CLOCK). Nothing else would deliver that record, so
  * holding it back would stall replication forever. */
-enum region_admission region_may_propose_remote_record(const struct region_state *s,
-                                                       const struct region_received_record *a);
+enum region_admission
+region_may_propose_remote_record(const struct region_state *s,
+                                 const struct region_received_record *received);

@@ -120,7 +120,7 @@ static void propose_origin(struct region_sync *y, const struct bisection *b)
     const struct region_state *s = *y->state;
     struct region_command c = { .kind = REGION_DO_ORIGIN, .number = b->version };
     if (s->table->renewing == REGION_END_RESTAMPED) {
-        enum restamp_step step = clock_correction_next_step(y, b->endings, &c.chain);
+        enum restamp_step step = clock_correction_decide_writer_id_switch(y, b->endings, &c.chain);
         if (step == RESTAMP_CANCEL)
             sync_propose(y, (struct region_command){ .kind = REGION_DO_CANCEL_RESTAMP,
                                                      .number = b->version });
@@ -184,7 +184,8 @@ static bool ask_next_region(struct region_sync *y, struct bisection *b, size_t f
         const struct report *r = &t->reports.items[b->report];
         if (r->group == b->group && r->tail.number == last.number && r->tail.chain == last.chain) {
             b->low = b->common;
-            sync_begin_peer_exchange(y, sync_peer_find(y, t->next.table.regions[r->place].name));
+            sync_start_conversation_with_peer(
+                y, sync_peer_find(y, t->next.table.regions[r->place].name));
             return true;
         }
     }
@@ -211,7 +212,7 @@ static void begin_group(struct region_sync *y, struct bisection *b)
     b->low = b->common = other ? 0 : b->high;
     b->begun = true;
     b->diverged = false;
-    sync_begin_peer_exchange(y, NULL);
+    sync_start_conversation_with_peer(y, NULL);
     if (other)
         ask_next_region(y, b, 0);
 }
@@ -307,7 +308,7 @@ static void bisect(struct region_sync *y, struct bisection *b)
     y->duty_ms = y->now_ms + SYNC_RETRY_MS;
 }
 
-bool region_run_writer_id_change_step(struct region_sync *sync)
+bool region_writer_id_change_step(struct region_sync *sync)
 {
     const struct regions *t = (*sync->state)->table;
     struct bisection *b = &sync->bisection;

@@ -33,7 +33,8 @@ bool region_entry_predates_prefix_rule(const struct region_state *s, uint32_t gr
     return rule && rule->since && (e->hlc <= rule->since || group != rule->group);
 }
 
-bool region_entry_predates_replication(const struct region_state *s, const struct region_entry *e)
+bool region_entry_predates_prefix_sharing(const struct region_state *s,
+                                          const struct region_entry *e)
 {
     if (!s->failover_rules || e->fate != FATE_UNSTAMPED || e->space != REGION_KEY ||
         e->there != THERE_VALUE || keys_is_reserved(e->key))
@@ -48,12 +49,12 @@ bool region_entry_predates_replication(const struct region_state *s, const struc
             (!rule->previous_group && !span_equal(rule->founder, regions_local_name(s->table))));
 }
 
-bool region_entry_replicated_under_old_rule(const struct region_state *s,
-                                            const struct region_entry *e)
+bool region_entry_was_replicated_by_old_rule(const struct region_state *s,
+                                             const struct region_entry *e)
 {
     const struct region_prefix_rule *rule =
         e->fate == FATE_UNSTAMPED && e->hlc ? region_entry_find_prefix_rule(s, e) : NULL;
-    return rule && e->hlc <= rule->since && !region_entry_predates_replication(s, e);
+    return rule && e->hlc <= rule->since && !region_entry_predates_prefix_sharing(s, e);
 }
 
 /* ---- failures during the copy ---- */
@@ -90,10 +91,11 @@ bool region_conflict_loser_is_duplicate(const struct region_state *s,
            !has_failed_since(state_table(s), was->heir, former->epoch);
 }
 
-bool region_resent_entry_is_stale(const struct region_state *s, const struct region_entry *resent,
-                                  const struct region_entry *local)
+bool region_resent_entry_is_older_than_local(const struct region_state *s,
+                                             const struct region_entry *resent,
+                                             const struct region_entry *local)
 {
-    return region_entry_replicated_under_old_rule(s, local) &&
+    return region_entry_was_replicated_by_old_rule(s, local) &&
            is_copy(s, region_entry_find_prefix_rule(s, resent), resent) &&
            resent->time_ms < local->time_ms;
 }
@@ -245,7 +247,7 @@ bool region_value_is_from_stale_backup(const struct region_sync *sync, const str
     struct region_entry here = region_entry_from_kv_version(s, v);
     if (region_entry_was_resent_after_rule_change(s, &here))
         return true;
-    return region_entry_predates_replication(s, &here) &&
+    return region_entry_predates_prefix_sharing(s, &here) &&
            restore_is_only_failure(s, backup, region_entry_find_prefix_rule(s, &here));
 }
 
@@ -296,7 +298,8 @@ static bool is_leftover(const struct region_state *s, const struct region_entry 
     return rule && rule->since && is_settled(s, rule);
 }
 
-bool region_entry_is_untracked(const struct region_state *s, const struct region_entry *e)
+bool region_entry_is_unknown_to_replication(const struct region_state *s,
+                                            const struct region_entry *e)
 {
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, e);
     if (!rule || e->space != REGION_KEY || e->there != THERE_VALUE || keys_is_reserved(e->key))
@@ -304,21 +307,21 @@ bool region_entry_is_untracked(const struct region_state *s, const struct region
     return rule->type ? !region_count_crdt_parts(s, e->key) : !e->hlc && is_settled(s, rule);
 }
 
-void prefix_rule_delete_leftover_key(struct region_state *s, uint8_t space, struct span key,
-                                     bool outdated, int64_t now_ms)
+void region_delete_key_left_by_rule_change(struct region_state *s, uint8_t space, struct span key,
+                                           bool outdated, int64_t now_ms)
 {
     struct region_entry here = region_entry_find(s, space, key);
     struct region_entry none = { .key = key, .space = space, .time_ms = now_ms };
-    bool stray = s->failover_rules && region_entry_is_untracked(s, &here);
+    bool stray = s->failover_rules && region_entry_is_unknown_to_replication(s, &here);
     if (!stray && !is_leftover(s, &here))
         return;
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, &here);
     bool listed = region_self_is_in_replication_group(s, rule->group);
     region_entry_store(s, rule->group, &none);
-    if (outdated && region_entry_predates_replication(s, &here))
+    if (outdated && region_entry_predates_prefix_sharing(s, &here))
         return;
     if ((listed && !founder_has_newer_keys(s, rule)) ||
-        !region_entry_replicated_under_old_rule(s, &here))
+        !region_entry_was_replicated_by_old_rule(s, &here))
         conflict_add(s, rule->group, &here, &none, NULL);
     s->counts.repaired += stray && listed && !region_is_catching_up(s, rule->group);
 }
@@ -378,7 +381,7 @@ static bool visit_leftover(void *context, const struct region_entry *e)
 {
     struct region_sync *y = context;
     const struct region_state *s = *y->state;
-    if (is_leftover(s, e) || (s->failover_rules && region_entry_is_untracked(s, e))) {
+    if (is_leftover(s, e) || (s->failover_rules && region_entry_is_unknown_to_replication(s, e))) {
         y->sweep.found = true;
         sync_propose(y, (struct region_command){ .kind = REGION_DO_LEFTOVER,
                                                  .flag = region_value_is_from_stale_backup(y, e),

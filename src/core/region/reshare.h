@@ -7,10 +7,12 @@
 
 /* True if e already existed as a local key of this region when its prefix became shared. Always
  * false below cluster version 18. */
-bool region_entry_predates_replication(const struct region_state *s, const struct region_entry *e);
+bool region_entry_predates_prefix_sharing(const struct region_state *s,
+                                          const struct region_entry *e);
 /* True if `e` is a local key below a shared prefix that replication does not know about. It would
  * never be sent to other regions, and never be removed here. */
-bool region_entry_is_untracked(const struct region_state *s, const struct region_entry *e);
+bool region_entry_is_unknown_to_replication(const struct region_state *s,
+                                            const struct region_entry *e);
 
 /* True from cluster version 22 on. That version can recover if a region fails while a prefix's keys
  * are being copied after a change of its sharing rule. */
@@ -26,8 +28,9 @@ bool region_conflict_loser_is_duplicate(const struct region_state *s,
 /* True if `resent`, an entry that was replicated again after its prefix's rule changed, has an
  * older value than our entry `local`. That happens if the sending region was restored from a
  * backup. */
-bool region_resent_entry_is_stale(const struct region_state *s, const struct region_entry *resent,
-                                  const struct region_entry *local);
+bool region_resent_entry_is_older_than_local(const struct region_state *s,
+                                             const struct region_entry *resent,
+                                             const struct region_entry *local);
 /* True if the prefix's keys may have been replicated from outdated data after its rule changed.
  * That is the case if the region that was to replicate them failed, and the region now doing it has
  * also had a restore, disk rollback or removal. The table does not say whether the latter came

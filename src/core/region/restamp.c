@@ -113,9 +113,8 @@ static bool floor_is_complete(const struct region_sync *y,
     return true;
 }
 
-enum restamp_step clock_correction_next_step(struct region_sync *sync,
-                                             const struct writer_final_position *positions,
-                                             uint64_t *valid_hlc)
+enum restamp_step clock_correction_decide_writer_id_switch(
+    struct region_sync *sync, const struct writer_final_position *positions, uint64_t *valid_hlc)
 {
     /* The wait needs a timeout, because some missing records can arrive only through anti-entropy,
      * which does not run during a restamp. */
@@ -172,7 +171,8 @@ static void free_write(struct tree_node *node, void *alloc)
     mem_free(alloc, w, sizeof(*w) + w->key_len);
 }
 
-void clock_correction_enqueue_write(struct region_sync *sync, const struct region_entry *e)
+void clock_correction_queue_for_new_timestamp(struct region_sync *sync,
+                                              const struct region_entry *e)
 {
     static const struct tree_type type = { compare_writes, NULL };
     struct queued_write *w = mem_alloc(sync->alloc, sizeof(*w) + e->key.len);

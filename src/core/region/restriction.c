@@ -395,7 +395,7 @@ static enum record_kind kind_of(const struct region_state *s, const struct regio
         return POLICY;
     if (span_starts(e->key, SPAN(MOUNT_RECORDS)))
         return MOUNT;
-    return keyring_is_transit_key(e->key) ? TRANSIT : OTHER;
+    return store_key_holds_vault_transit_key(e->key) ? TRANSIT : OTHER;
 }
 
 bool acl_revocations_are_tracked_for_key(const struct region_state *s, struct span key)
@@ -564,7 +564,7 @@ static bool repeat_changes(const struct region_state *s, enum record_kind kind, 
 {
     bool changed = false;
     if (kind == POLICY)
-        return policy_apply_revocations(record, changes);
+        return policy_remove_access_revoked_by_edit(record, changes);
     for (const struct field *f = fields; f < fields_end(s); f++) {
         json_t *one = json_object_get(changes, f->name);
         struct change c = { f, record, json_object_get(one, "old"), json_object_get(one, "new") };
@@ -574,9 +574,10 @@ static bool repeat_changes(const struct region_state *s, enum record_kind kind, 
            changed;
 }
 
-struct span acl_restriction_from_write(const struct region_state *s,
-                                       const struct region_entry *before,
-                                       const struct region_entry *after, struct arena *arena)
+struct span acl_describe_access_removed_by_write(const struct region_state *s,
+                                                 const struct region_entry *before,
+                                                 const struct region_entry *after,
+                                                 struct arena *arena)
 {
     json_t *is = read_record(s, after, arena);
     if (!is)
@@ -597,8 +598,8 @@ bool revocation_marker_is_acl_restriction(const struct region_state *s,
     return kind_of(s, e) != OTHER && span_starts(key_suffix, SPAN("{"));
 }
 
-bool acl_restriction_apply(const struct region_state *s, struct region_entry *e,
-                           struct span restriction, struct arena *arena)
+bool acl_restriction_apply_to_entry(const struct region_state *s, struct region_entry *e,
+                                    struct span restriction, struct arena *arena)
 {
     json_t *record = read_record(s, e, arena), *changes = record ? read_object(restriction) : NULL;
     bool changed = changes && repeat_changes(s, kind_of(s, e), record, changes);
@@ -637,7 +638,7 @@ bool acl_restriction_is_violated(const struct region_state *s, struct acl_restri
     struct region_entry copy = *c->entry;
     struct arena arena;
     arena_open_small(&arena, s->alloc);
-    bool violated = acl_restriction_apply(s, &copy, restriction, &arena);
+    bool violated = acl_restriction_apply_to_entry(s, &copy, restriction, &arena);
     arena_close(&arena);
     return violated;
 }

@@ -22,16 +22,17 @@
 bool acl_revocations_are_tracked_for_key(const struct region_state *s, struct span key);
 /* Returns a description of how the write reduces access (a restriction), allocated in the arena.
  * Returns an empty span if it does not reduce access. */
-struct span acl_restriction_from_write(const struct region_state *s,
-                                       const struct region_entry *before,
-                                       const struct region_entry *after, struct arena *arena);
+struct span acl_describe_access_removed_by_write(const struct region_state *s,
+                                                 const struct region_entry *before,
+                                                 const struct region_entry *after,
+                                                 struct arena *arena);
 /* True if `key_suffix` describes a restriction of `e`. `key_suffix` is the suffix of a revocation
  * marker's key, which can also hold a new password hash instead. */
 bool revocation_marker_is_acl_restriction(const struct region_state *s,
                                           const struct region_entry *e, struct span key_suffix);
 /* Applies the restriction to e's value, and returns true if that changed it. */
-bool acl_restriction_apply(const struct region_state *s, struct region_entry *e,
-                           struct span restriction, struct arena *arena);
+bool acl_restriction_apply_to_entry(const struct region_state *s, struct region_entry *e,
+                                    struct span restriction, struct arena *arena);
 
 /* Caches a parsed policy while one entry is tested against many restrictions, which accumulate
  * while a region is unreachable. Set `entry` first. Call acl_restriction_reset_checker whenever the

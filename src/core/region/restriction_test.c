@@ -42,9 +42,9 @@ static bool merges_at(const char *key, const struct merge *m)
     struct region_entry before = entry_of(key, m->before, &arena),
                         after = entry_of(key, m->after, &arena);
     struct region_entry e = entry_of(key, m->other, &arena);
-    struct span restriction = acl_restriction_from_write(&state, &before, &after, &arena);
+    struct span restriction = acl_describe_access_removed_by_write(&state, &before, &after, &arena);
     bool violated = violates(&e, restriction);
-    bool changed = acl_restriction_apply(&state, &e, restriction, &arena);
+    bool changed = acl_restriction_apply_to_entry(&state, &e, restriction, &arena);
     bool good = span_equal(e.value, entry_of(key, m->wanted, &arena).value) &&
                 changed == (strcmp(m->other, m->wanted) != 0) && violated == changed &&
                 !violates(&e, restriction) && !violates(&after, restriction);

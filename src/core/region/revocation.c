@@ -135,7 +135,8 @@ bool deletion_has_revocation_marker(const struct region_state *s, const struct r
     return deletes;
 }
 
-struct span revocation_get_deleted_user(const struct region_state *s, const struct region_entry *e)
+struct span revocation_marker_get_deleted_user_name(const struct region_state *s,
+                                                    const struct region_entry *e)
 {
     const struct non_kv_item *x =
         entry_is_marker(e) ? non_kv_item_find(s, REGION_KEY, e->key) : NULL;
@@ -224,7 +225,7 @@ static void note_restrictions(struct region_state *s, const struct region_entry 
     acl_restriction_reset_checker(&was);
     acl_restriction_reset_checker(&is);
     m = (struct marker){ after->space, after->key, __builtin_bswap64(after->hlc),
-                         acl_restriction_from_write(s, before, after, arena) };
+                         acl_describe_access_removed_by_write(s, before, after, arena) };
     if (m.replacement.len)
         add_marker(s, &m);
     m.key = mount_revocation_marker_key(s, after, arena);
@@ -258,7 +259,7 @@ void revocation_on_local_write(struct region_state *s, const struct region_entry
         after->there == THERE_DELETED)
         add_marker(s, &(struct marker){ REGION_KEY, after->key,
                                         grant_id_for_secret_settings(before, &arena), SPAN_NONE });
-    if (s->cascade_rules && revocation_write_disabled_mount(s, after, &arena, &mount))
+    if (s->cascade_rules && revocation_did_write_disable_mount(s, after, &arena, &mount))
         add_parent_marker(s, mount);
     arena_close(&arena);
 }
@@ -323,7 +324,8 @@ static bool was_unseen(const struct region_state *s, const struct region_entry *
     if (before && entry_is_in_vector(e, before) && !entry_is_in_vector(marker, before))
         return true;
     return region_entry_home_generation(s, e) < region_entry_home_generation(s, marker) ||
-           !entry_is_in_vector(marker, region_writer_version_vector(s, AUTH_GROUP, e->origin));
+           !entry_is_in_vector(marker,
+                               region_writer_last_known_version_vector(s, AUTH_GROUP, e->origin));
 }
 
 /* True if the revocation `marker` must be enforced on `e`, because the writer of `e` may not have
@@ -488,7 +490,7 @@ static bool remove_revoked(const struct region_state *s, struct region_entry *e,
         if (is_restriction(s, &m)) {
             if (!acl_restriction_is_violated(s, &check, m.replacement))
                 continue;
-            restricted |= acl_restriction_apply(s, e, m.replacement, arena);
+            restricted |= acl_restriction_apply_to_entry(s, e, m.replacement, arena);
             acl_restriction_reset_checker(&check);
         }
         replacements[i] = m.replacement;
@@ -508,7 +510,8 @@ static bool remove_revoked(const struct region_state *s, struct region_entry *e,
     return changed || restricted;
 }
 
-bool secret_has_own_revocation_marker(const struct region_state *s, const struct region_entry *e)
+bool secret_has_revocation_from_same_region(const struct region_state *s,
+                                            const struct region_entry *e)
 {
     struct items markers = { 0 };
     bool marked = false;
@@ -542,7 +545,7 @@ void revocation_erase_destroyed_secret_versions(const struct region_state *s,
     VEC_CLOSE(&markers.list, s->alloc);
 }
 
-bool revocation_makes_secret_conflict_redundant(const struct region_state *s,
+bool revocation_markers_cover_lost_secret_write(const struct region_state *s,
                                                 const struct region_entry *loser,
                                                 const struct region_entry *winner)
 {
@@ -552,8 +555,9 @@ bool revocation_makes_secret_conflict_redundant(const struct region_state *s,
         return false;
     arena_open_small(&arena, s->alloc);
     bool kept = remove_revoked(s, &result, NULL, true, &arena, &cause) &&
-                (loser->there == THERE_VALUE ? secret_entry_is_superset_of(&result, loser, &arena)
-                                             : result.there == THERE_DELETED);
+                (loser->there == THERE_VALUE
+                     ? secret_entry_has_all_versions_and_settings(&result, loser, &arena)
+                     : result.there == THERE_DELETED);
     arena_close(&arena);
     return kept;
 }
@@ -654,7 +658,7 @@ static void enforce_on_mount(struct region_state *s, struct span key,
     struct revocation_children records = { 0 };
     struct arena arena;
     arena_open_small(&arena, s->alloc);
-    mount_list_keys_for_marker(s, key, &arena, &records);
+    mount_list_keys_for_revocation_marker(s, key, &arena, &records);
     for (size_t i = 0; i < records.keys.n; i++)
         enforce_on_entry(s, REGION_KEY, records.keys.items[i], before);
     if (!records.keys.n)
@@ -712,7 +716,8 @@ static bool has_grant(const struct region_state *s, struct acl_restriction_check
  * writer had seen. */
 static void note_received_grants(struct region_state *s, const struct region_entry *e)
 {
-    const struct region_vector *seen = region_writer_version_vector(s, AUTH_GROUP, e->origin);
+    const struct region_vector *seen =
+        region_writer_last_known_version_vector(s, AUTH_GROUP, e->origin);
     struct items markers = { 0 };
     struct marker m;
     struct acl_restriction_checker check = { .entry = e };

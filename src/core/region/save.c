@@ -56,13 +56,14 @@ struct region_snapshot *region_state_save(struct region_state *s, struct buf *ou
     return region_snapshot_open(s, 0);
 }
 
-bool region_save_entries(struct region_snapshot *p, size_t budget_bytes, struct buf *out)
+bool region_snapshot_save_non_kv_items_step(struct region_snapshot *snapshot, size_t budget_bytes,
+                                            struct buf *out)
 {
     for (size_t start = out->len; out->len - start < budget_bytes;) {
-        const struct non_kv_item *x = region_snapshot_next_non_kv_item(p);
+        const struct non_kv_item *x = region_snapshot_next_non_kv_item(snapshot);
         if (!x)
             return false;
-        struct region_entry e = region_entry_from_non_kv_item(p->state, x);
+        struct region_entry e = region_entry_from_non_kv_item(snapshot->state, x);
         e.past = x->space & SPACE_HIDDEN;
         e.space &= (uint8_t)~SPACE_HIDDEN;
         buf_varint(out, x->stamp.dot % ROWS_MAX);

@@ -49,13 +49,13 @@ static void unpin(struct anti_entropy_server *x)
     x->lacks_at = 0;
 }
 
-void anti_entropy_server_close(struct anti_entropy_server *x)
+void anti_entropy_server_close(struct anti_entropy_server *server)
 {
-    if (!x)
+    if (!server)
         return;
-    unpin(x);
-    buf_close(&x->body);
-    mem_free(x->sync->alloc, x, sizeof(*x));
+    unpin(server);
+    buf_close(&server->body);
+    mem_free(server->sync->alloc, server, sizeof(*server));
 }
 
 /* ---- requests: each handler returns false to refuse ---- */
@@ -199,21 +199,21 @@ static void refuse(struct anti_entropy_server *x)
     x->kind = x->kind && x->kind != MESSAGE_CLOSE ? MESSAGE_REFUSED : 0;
 }
 
-void anti_entropy_server_on_request(struct anti_entropy_server *x, struct span question,
+void anti_entropy_server_on_request(struct anti_entropy_server *server, struct span question,
                                     int64_t now_ms)
 {
     struct decoder in = { .rest = question };
     uint8_t kind = decoder_read_byte(&in, UINT8_MAX);
     uint64_t id = decoder_read_u64(&in), serial = decoder_read_varint(&in);
-    if (id != x->id || serial != x->serial + 1 || kind == MESSAGE_OPEN || x->kind)
-        unpin(x);
-    x->id = id;
-    x->serial = serial;
-    x->kind = kind;
-    x->asked_ms = now_ms;
-    buf_reset(&x->body);
-    if (in.bad || !handle_request(x, &in))
-        refuse(x);
+    if (id != server->id || serial != server->serial + 1 || kind == MESSAGE_OPEN || server->kind)
+        unpin(server);
+    server->id = id;
+    server->serial = serial;
+    server->kind = kind;
+    server->asked_ms = now_ms;
+    buf_reset(&server->body);
+    if (in.bad || !handle_request(server, &in))
+        refuse(server);
 }
 
 /* ---- scanning the snapshot ---- */
@@ -311,28 +311,30 @@ static bool visit_entry(void *context, const struct region_entry *e)
     return x->body.len < x->sync->set.answer_bytes;
 }
 
-bool anti_entropy_server_step(struct anti_entropy_server *x, int64_t now_ms, struct buf *answer)
+bool anti_entropy_server_step(struct anti_entropy_server *server, int64_t now_ms,
+                              struct buf *answer)
 {
-    if (x->pin && (!region_snapshot_is_valid(x->pin) || now_ms - x->opened_ms > REGION_PIN_MS ||
-                   now_ms - x->asked_ms > IDLE_MS))
-        refuse(x);
-    if (x->kind == MESSAGE_DIGESTS) {
-        if (region_snapshot_scan_step(x->pin, visit_digest, x))
+    if (server->pin &&
+        (!region_snapshot_is_valid(server->pin) || now_ms - server->opened_ms > REGION_PIN_MS ||
+         now_ms - server->asked_ms > IDLE_MS))
+        refuse(server);
+    if (server->kind == MESSAGE_DIGESTS) {
+        if (region_snapshot_scan_step(server->pin, visit_digest, server))
             return true;
-        for (size_t i = 0; i < (size_t)1 << x->bits; i++)
-            buf_u8(&x->body, x->digests[i] != 0);
-        region_snapshot_restart_scan(x->pin);
-    } else if (x->kind == MESSAGE_ENTRIES) {
-        bool more = region_snapshot_scan_step(x->pin, visit_entry, x);
-        if (more && x->body.len < x->sync->set.answer_bytes)
+        for (size_t i = 0; i < (size_t)1 << server->bits; i++)
+            buf_u8(&server->body, server->digests[i] != 0);
+        region_snapshot_restart_scan(server->pin);
+    } else if (server->kind == MESSAGE_ENTRIES) {
+        bool more = region_snapshot_scan_step(server->pin, visit_entry, server);
+        if (more && server->body.len < server->sync->set.answer_bytes)
             return true;
-        buf_u8(&x->body, more);
+        buf_u8(&server->body, more);
     }
-    if (x->kind) {
-        sync_write_message_header(answer, x->kind, x->id, x->serial);
-        buf_span(answer, buf_all(&x->body));
-        buf_shrink(&x->body, 0);
+    if (server->kind) {
+        sync_write_message_header(answer, server->kind, server->id, server->serial);
+        buf_span(answer, buf_all(&server->body));
+        buf_shrink(&server->body, 0);
     }
-    x->kind = 0;
+    server->kind = 0;
     return false;
 }

@@ -33,7 +33,7 @@ void region_state_close(struct region_state *s)
     non_kv_items_close(s);
     for (size_t i = 0; i < s->rows.n; i++) {
         region_vector_close(&s->rows.items[i].seen, s->alloc);
-        region_drop_chain_hashes(s, &s->rows.items[i], UINT64_MAX);
+        region_drop_chain_hashes_up_to(s, &s->rows.items[i], UINT64_MAX);
     }
     for (struct group *g = s->groups; g <= s->groups + REGION_GROUPS_MAX; g++) {
         region_vector_close(&g->applied, s->alloc);
@@ -69,7 +69,7 @@ void region_free_last_command_result(struct region_state *s)
         non_kv_items_free_removed(s);
 }
 
-void region_enable_recovery_features(struct region_state *s, bool enabled)
+void region_enable_data_loss_recovery_features(struct region_state *s, bool enabled)
 {
     s->recovery_rules = enabled;
 }
@@ -99,7 +99,7 @@ void region_enable_durable_failover_epochs(struct region_state *s, bool enabled)
     s->era_rules = enabled;
 }
 
-void region_enable_conflict_filtering(struct region_state *s, bool enabled)
+void region_enable_trimming_of_stored_conflicts(struct region_state *s, bool enabled)
 {
     s->conflict_rules = enabled;
 }
@@ -114,22 +114,22 @@ void region_enable_durable_denylists(struct region_state *s, bool enabled)
     s->denylist_rules = enabled;
 }
 
-void region_enable_restore_rules(struct region_state *s, bool enabled)
+void region_enable_repeated_restore_handling(struct region_state *s, bool enabled)
 {
     s->table->restore_rules = enabled;
 }
 
-void region_enable_restamp_cancellation(struct region_state *s, bool enabled)
+void region_enable_clock_correction_cancel(struct region_state *s, bool enabled)
 {
     s->cancels_restamps = enabled;
 }
 
-void region_enable_key_archive_conflicts(struct region_state *s, bool enabled)
+void region_enable_saving_deleted_transit_keys(struct region_state *s, bool enabled)
 {
     s->archive_rules = enabled;
 }
 
-void region_enable_rejoin_rules(struct region_state *s, bool enabled)
+void region_enable_rejoin_after_forced_failover(struct region_state *s, bool enabled)
 {
     s->rejoin_rules = enabled;
 }
@@ -139,7 +139,7 @@ void region_enable_revocation_features(struct region_state *s, bool enabled)
     s->revocation_rules = enabled;
 }
 
-void region_begin_txn(struct region_state *s, int64_t time_ms, struct span author)
+void region_begin_store_txn_if_needed(struct region_state *s, int64_t time_ms, struct span author)
 {
     if (!s->began)
         kv_begin(s->kv, time_ms > 0 ? time_ms : 0, author);
@@ -166,7 +166,7 @@ uint32_t region_find_or_add_writer_state(struct region_state *s, uint32_t group,
     if (row)
         return (uint32_t)(row - s->rows.items);
     /* There is always room for another row. Each writer id and each fork needs one, and both are
-     * limited: ids by the region table, forks by region_on_history_diverged. */
+     * limited: ids by the region table, forks by region_apply_fork_detected_command. */
     CHECK(s->rows.n < ROWS_MAX);
     VEC_PUSH(&s->groups[group].rows, s->alloc, (uint32_t)s->rows.n);
     VEC_PUSH(&s->rows, s->alloc, ((struct writer_state){ .origin = writer_id, .group = group }));
@@ -212,10 +212,11 @@ uint64_t region_find_chain_hash(const struct writer_state *writer, uint64_t reco
     return kept ? run->hashes.items[record_number - run->first] : 0;
 }
 
-void region_drop_chain_hashes(struct region_state *s, struct writer_state *writer, uint64_t last)
+void region_drop_chain_hashes_up_to(struct region_state *s, struct writer_state *writer,
+                                    uint64_t last_record_number)
 {
-    drop_hashes(s, &writer->oldest, last);
-    drop_hashes(s, &writer->newest, last);
+    drop_hashes(s, &writer->oldest, last_record_number);
+    drop_hashes(s, &writer->newest, last_record_number);
     if (!writer->oldest.hashes.n) {
         writer->oldest = writer->newest;
         writer->newest = (struct hash_run){ 0 };
@@ -232,7 +233,7 @@ bool region_has_applied_version_vector(const struct region_state *s, uint32_t gr
 {
     for (size_t i = 0; i < v->n; i++)
         if (region_vector_get(&s->groups[group].applied, v->items[i].origin) <
-            region_resolve_dependency_record_number(s, group, v->items[i]))
+            region_record_number_needed_by_dependency(s, group, v->items[i]))
             return false;
     return true;
 }
@@ -262,7 +263,7 @@ void region_advance_stable_vector(struct region_state *s, uint32_t group,
         region_vector_set(&g->stable, s->alloc, dot.origin, dot.number);
         struct writer_state *row = region_find_writer_state(s, group, dot.origin);
         if (row)
-            region_drop_chain_hashes(s, row, dot.number);
+            region_drop_chain_hashes_up_to(s, row, dot.number);
     }
     g->unswept = true;
 }
@@ -331,9 +332,9 @@ static const struct request_memo *find_request(const struct region_state *s, con
     return m && !memcmp(m->id, id, REGION_REQUEST_BYTES) ? m : NULL;
 }
 
-int64_t region_find_revision_by_request_id(const struct region_state *s, const uint8_t *id)
+int64_t region_find_revision_by_request_id(const struct region_state *s, const uint8_t *request_id)
 {
-    const struct request_memo *m = find_request(s, id);
+    const struct request_memo *m = find_request(s, request_id);
     return m ? m->revision : 0;
 }
 
@@ -381,10 +382,10 @@ static bool has_conflict_at(const struct region_state *s, const struct request_m
     return false;
 }
 
-bool region_request_may_have_conflicted(const struct region_state *s, const uint8_t *id,
-                                        struct arena *arena)
+bool region_request_may_have_lost_a_write(const struct region_state *s, const uint8_t *request_id,
+                                          struct arena *arena)
 {
-    const struct request_memo *m = find_request(s, id);
+    const struct request_memo *m = find_request(s, request_id);
     /* Look for the conflict in the current store, and then in the store as of the request's
      * revision, in case the conflict has been deleted since. */
     return m && (has_conflict_at(s, m, kv_revision(s->kv), arena) ||
@@ -458,8 +459,9 @@ uint64_t region_get_applied_chain_hash(const struct region_state *s, uint32_t gr
     return row ? row->chain : 0;
 }
 
-const struct region_vector *region_writer_version_vector(const struct region_state *s,
-                                                         uint32_t group, uint64_t writer_id)
+const struct region_vector *region_writer_last_known_version_vector(const struct region_state *s,
+                                                                    uint32_t group,
+                                                                    uint64_t writer_id)
 {
     const struct writer_state *row = region_find_writer_state(s, group, writer_id);
     return row ? &row->seen : &empty;
@@ -515,8 +517,8 @@ bool region_is_catching_up(const struct region_state *s, uint32_t group)
             region_has_partial_anti_entropy_data(s, group));
 }
 
-uint64_t region_resolve_dependency_record_number(const struct region_state *s, uint32_t group,
-                                                 struct region_record_id dep)
+uint64_t region_record_number_needed_by_dependency(const struct region_state *s, uint32_t group,
+                                                   struct region_record_id dep)
 {
     const struct region_retired_writer *e =
         s ? region_find_retired_writer_id(state_table(s), group, dep.origin) : NULL;
@@ -528,7 +530,8 @@ uint64_t region_count_lost_records(const struct region_state *s, uint32_t group,
 {
     uint64_t lost = 0;
     for (size_t i = 0; i < v->n; i++)
-        lost += v->items[i].number - region_resolve_dependency_record_number(s, group, v->items[i]);
+        lost +=
+            v->items[i].number - region_record_number_needed_by_dependency(s, group, v->items[i]);
     return lost;
 }
 

@@ -24,7 +24,7 @@ void region_free_last_command_result(struct region_state *s);
  *
  * REGION_DO_GOSSIP and REGION_DO_ENTRY use `number`. REGION_DO_ORIGIN uses `chain`, and lists the
  * records that may exist on both sides of a fork. */
-void region_enable_recovery_features(struct region_state *s, bool enabled);
+void region_enable_data_loss_recovery_features(struct region_state *s, bool enabled);
 /* Enables the behavior added in cluster version MACHINE_LEVEL_REVOCATIONS. Call before each
  * region_execute_command.
  *
@@ -62,7 +62,7 @@ void region_enable_durable_failover_epochs(struct region_state *s, bool enabled)
 /* Enables the behavior added in cluster version 21. A stored conflict omits a secret's destroyed
  * versions. No conflicts are stored for the keys that record resolved conflicts (KEYS_RESOLVED).
  * Call before each command that may write shared keys. */
-void region_enable_conflict_filtering(struct region_state *s, bool enabled);
+void region_enable_trimming_of_stored_conflicts(struct region_state *s, bool enabled);
 
 /* Enables the handling of wrong clocks that was added in cluster version 22. Call before each
  * region command.
@@ -77,21 +77,21 @@ void region_enable_durable_denylists(struct region_state *s, bool enabled);
 
 /* Enables the rules of cluster version 23. The copy of a changed prefix survives several restores
  * (reshare.c), and a restamp survives a change of leader. Call before each region command. */
-void region_enable_restore_rules(struct region_state *s, bool enabled);
+void region_enable_repeated_restore_handling(struct region_state *s, bool enabled);
 
 /* From cluster version 24 on, a restamp is cancelled if the region cannot catch up with the other
  * regions (restamp.c). Call before each region command. */
-void region_enable_restamp_cancellation(struct region_state *s, bool enabled);
+void region_enable_clock_correction_cancel(struct region_state *s, bool enabled);
 
 /* From cluster version 24 on, a deleted transit key's archived versions are saved as conflicts
  * (keyring.c). Call before each region command. */
-void region_enable_key_archive_conflicts(struct region_state *s, bool enabled);
+void region_enable_saving_deleted_transit_keys(struct region_state *s, bool enabled);
 
 /* Enables the rules of cluster version 25, for a region that returns after a forced move. A transit
  * key is also saved as a conflict if it was deleted meanwhile, or if only its archived versions
  * were trimmed. So are archived versions that a deletion marker hides (keyring.c). A repeated
  * revocation is not mistaken for the earlier one (entry.c). Call before each region command. */
-void region_enable_rejoin_rules(struct region_state *s, bool enabled);
+void region_enable_rejoin_after_forced_failover(struct region_state *s, bool enabled);
 
 /* Returns the name of the user that the last command deleted through anti-entropy, or an empty
  * span. The caller cannot find this out from the stored users, because the user may have been
@@ -134,11 +134,12 @@ struct region_write_info {
     struct span author, request;
 };
 /* Starts a write to the group's shared keys. Call after kv_begin. */
-void region_write_begin(struct region_state *s, uint32_t group);
+void region_begin_shared_key_write(struct region_state *s, uint32_t group);
 /* Call after kv_end. Writes a replication record if any of the changed keys is shared with other
  * regions. */
-void region_write_end(struct region_state *s, const struct kv_change *changes, size_t n,
-                      const struct region_write_info *info, struct arena *arena);
+void region_end_write_and_replicate(struct region_state *s, const struct kv_change *changes,
+                                    size_t n, const struct region_write_info *info,
+                                    struct arena *arena);
 /* Writes a record for the user or role if it differs from its last replicated state. */
 void region_replicate_auth_change(struct region_state *s, enum region_space space, struct span name,
                                   const struct region_write_info *info);
@@ -146,11 +147,12 @@ void region_replicate_auth_change(struct region_state *s, enum region_space spac
 /* ---- checkpoint: docs/internals/formats/disk.md ---- */
 
 /* Appends the replication state except tombstones, users and roles. Returns a pinned snapshot, from
- * which region_save_entries writes the omitted items in steps. */
+ * which region_snapshot_save_non_kv_items_step writes the omitted items in steps. */
 struct region_snapshot *region_state_save(struct region_state *s, struct buf *out);
 /* Returns true if entries remain. */
-bool region_save_entries(struct region_snapshot *p, size_t budget_bytes, struct buf *out);
-void region_snapshot_close(struct region_snapshot *p); /* p may be NULL */
+bool region_snapshot_save_non_kv_items_step(struct region_snapshot *snapshot, size_t budget_bytes,
+                                            struct buf *out);
+void region_snapshot_close(struct region_snapshot *snapshot); /* p may be NULL */
 /* `s` must be newly opened. */
 enum err region_state_load(struct region_state *s, struct span *in) MUST_CHECK;
 enum err region_load_entries(struct region_state *s, struct span *in) MUST_CHECK;

@@ -136,19 +136,19 @@ struct region_state {
     int64_t settled_revision;
 
     /* State of the command that is being applied. */
-    bool recovery_rules;   /* see region_enable_recovery_features */
+    bool recovery_rules;   /* see region_enable_data_loss_recovery_features */
     bool revocation_rules; /* see region_enable_revocation_features */
     bool cascade_rules;    /* see region_enable_cascading_revocation */
     bool vault_rules;      /* see region_enable_vault_conflict_handling */
     bool rewind_rules;     /* see region_enable_disk_rollback_handling */
     bool failover_rules;   /* see region_enable_failover_features */
     bool era_rules;        /* see region_enable_durable_failover_epochs */
-    bool conflict_rules;   /* see region_enable_conflict_filtering */
+    bool conflict_rules;   /* see region_enable_trimming_of_stored_conflicts */
     bool clock_rules;      /* see region_enable_clock_correction */
     bool denylist_rules;   /* see region_enable_durable_denylists */
-    bool cancels_restamps; /* see region_enable_restamp_cancellation */
-    bool archive_rules;    /* see region_enable_key_archive_conflicts */
-    bool rejoin_rules;     /* see region_enable_rejoin_rules */
+    bool cancels_restamps; /* see region_enable_clock_correction_cancel */
+    bool archive_rules;    /* see region_enable_saving_deleted_transit_keys */
+    bool rejoin_rules;     /* see region_enable_rejoin_after_forced_failover */
     int64_t command_ms;    /* the time of the region command that is running, or 0 */
     struct arena out;
     struct buf scratch;
@@ -177,8 +177,9 @@ void region_save_chain_hash(struct region_state *s, struct writer_state *writer,
                             uint64_t record_number);
 /* Returns the kept hash of the record, or 0. */
 uint64_t region_find_chain_hash(const struct writer_state *writer, uint64_t record_number);
-/* Drops the kept hashes of the records up to `last`. */
-void region_drop_chain_hashes(struct region_state *s, struct writer_state *writer, uint64_t last);
+/* Drops the kept hashes of the records up to `last_record_number`. */
+void region_drop_chain_hashes_up_to(struct region_state *s, struct writer_state *writer,
+                                    uint64_t last_record_number);
 /* True if this region is a member of the replication group. */
 bool region_self_is_in_replication_group(const struct region_state *s, uint32_t group);
 /* True if this region has applied all records in the version vector v, except those that are
@@ -196,7 +197,7 @@ bool region_has_partial_anti_entropy_data(const struct region_state *s, uint32_t
 void region_advance_stable_vector(struct region_state *s, uint32_t group,
                                   const struct region_vector *v);
 /* Begins a store transaction, unless this command already has one. */
-void region_begin_txn(struct region_state *s, int64_t time_ms, struct span author);
+void region_begin_store_txn_if_needed(struct region_state *s, int64_t time_ms, struct span author);
 void region_record_request_id(struct region_state *s, struct span id, int64_t revision,
                               int64_t at_ms);
 void region_expire_request_ids(struct region_state *s, int64_t before_ms);
@@ -256,7 +257,7 @@ struct region_entry region_entry_from_kv_version(const struct region_state *s,
                                                  const struct kv_version *v);
 /* Converts a stored tombstone, user, role or CRDT part to an entry. */
 struct region_entry region_entry_from_non_kv_item(const struct region_state *s,
-                                                  const struct non_kv_item *x);
+                                                  const struct non_kv_item *item);
 struct region_entry region_entry_find(const struct region_state *s, uint8_t space, struct span key);
 /* Returns the id of the entry's replication group, or 0 if its key is local to this region. */
 uint32_t region_entry_group_id(const struct region_state *s, const struct region_entry *e);
@@ -283,31 +284,31 @@ void non_kv_item_add(struct region_state *s, uint32_t group, const struct region
  * Overwrites the stored tombstone, user, role or CRDT part x with e in place, which saves the three
  * tree searches of non_kv_item_add. Returns false if x cannot be reused.
  */
-bool non_kv_item_update(struct region_state *s, struct non_kv_item *x, const struct region_entry *e,
-                        struct kv_stamp stamp);
-void non_kv_item_remove(struct region_state *s, struct non_kv_item *x); /* x may be NULL */
+bool non_kv_item_update(struct region_state *s, struct non_kv_item *item,
+                        const struct region_entry *e, struct kv_stamp stamp);
+void non_kv_item_remove(struct region_state *s, struct non_kv_item *item); /* x may be NULL */
 void non_kv_items_free_removed(struct region_state *s); /* does nothing while a snapshot is open */
 /* Drops a batch of the tombstones that every region of the group has, and of the overwritten
  * entries that hidden.c saved. The group must not be catching up. */
 void region_gc_stable_tombstones(struct region_state *s, uint32_t group, int64_t now_ms);
-/* Call for each item loaded from a checkpoint, to recompute s->held. That counter includes `x` if
- * it is a tombstone that all current regions have, and so is kept only in case a removed region
+/* Call for each item loaded from a checkpoint, to recompute s->held. That counter includes `item`
+ * if it is a tombstone that all current regions have, and so is kept only in case a removed region
  * returns. */
-void non_kv_item_update_tombstone_count(struct region_state *s, struct non_kv_item *x);
+void non_kv_item_update_tombstone_count(struct region_state *s, struct non_kv_item *item);
 
 /* ---- hidden.c: entries that a comparison has overwritten ahead of the version vector ---- */
 
 /* Saves the entry `local`, so that it can be restored if anti-entropy is aborted. Call before
  * anti-entropy replaces it with `remote`. */
-void anti_entropy_save_undo_entry(struct region_state *s, uint32_t group,
-                                  const struct region_entry *local,
-                                  const struct region_entry *remote);
+void anti_entropy_back_up_entry_for_abort(struct region_state *s, uint32_t group,
+                                          const struct region_entry *local,
+                                          const struct region_entry *remote);
 /* Call when a replicated write `loser` loses to the entry `local`. If `local` was copied by an
  * anti-entropy run that is still unfinished, aborting that run would remove it, and `loser` should
  * then win. So this saves `loser`, unless a newer value is already saved. */
-void anti_entropy_update_undo_entry(struct region_state *s, uint32_t group,
-                                    const struct region_entry *local,
-                                    const struct region_entry *loser);
+void anti_entropy_back_up_loser_for_abort(struct region_state *s, uint32_t group,
+                                          const struct region_entry *local,
+                                          const struct region_entry *loser);
 /* Call when a replicated write `loser` loses to the entry `local`. Saves `loser` if the
  * timestamp of `local` could still be corrected for a wrong clock (restamp.c), because `loser`
  * might then win. */
@@ -339,14 +340,14 @@ struct region_snapshot {
  * roles and CRDT parts of all groups, and no keys. */
 struct region_snapshot *region_snapshot_open(struct region_state *s, uint32_t group);
 /* False once the region table has changed or records were discarded. */
-bool region_snapshot_is_valid(const struct region_snapshot *p);
-void region_snapshot_restart_scan(struct region_snapshot *p);
-const struct non_kv_item *region_snapshot_next_non_kv_item(struct region_snapshot *p);
+bool region_snapshot_is_valid(const struct region_snapshot *snapshot);
+void region_snapshot_restart_scan(struct region_snapshot *snapshot);
+const struct non_kv_item *region_snapshot_next_non_kv_item(struct region_snapshot *snapshot);
 /* region_snapshot_scan_step passes the snapshot's entries (including discarded ones) and conflicts
  * to this callback, until it returns false or the step's budget is used up.
  * region_snapshot_scan_step returns true if more remain. */
 typedef bool pin_visit(void *context, const struct region_entry *e);
-bool region_snapshot_scan_step(struct region_snapshot *p, pin_visit *visit, void *context);
+bool region_snapshot_scan_step(struct region_snapshot *snapshot, pin_visit *visit, void *context);
 
 /* ---- conflict.c ---- */
 
@@ -389,7 +390,8 @@ void keyring_save_hidden_versions(struct region_state *s, struct span key);
 void keyring_save_versions_hidden_by_merge(struct region_state *s);
 /* True if `e` holds archived versions of a transit key, which must be saved in a conflict if a
  * concurrent deletion removes them. */
-bool keyring_saves_archive_entry(const struct region_state *s, const struct region_entry *e);
+bool keyring_entry_holds_archived_transit_keys(const struct region_state *s,
+                                               const struct region_entry *e);
 /* Call when another region's write `incoming` replaces `local` in the normal order, without a
  * conflict. If `incoming` destroys versions of a transit key while two regions may both be acting
  * as home, saves `local` as a conflict anyway. The other home may have encrypted data with those
@@ -444,8 +446,8 @@ void failover_epoch_bump_after_data_loss(struct region_state *s,
                                          struct span earlier_home, int64_t now_ms);
 /* Gives an entry that is replicated again after a fork a version number from a new range (era.h).
  * Does nothing unless this region is the key's home. */
-void region_renumber_entry_after_fork(struct region_state *s, struct region_entry *e,
-                                      int64_t now_ms);
+void region_assign_new_entry_version_after_fork(struct region_state *s, struct region_entry *e,
+                                                int64_t now_ms);
 /* True if a write to e's key that arrives now may have been made while two regions both acted as
  * its home. */
 bool region_write_may_be_split_brain(const struct region_state *s, const struct region_entry *e);
@@ -472,7 +474,8 @@ void failover_epoch_bump_for_new_prefixes(struct region_state *s, int64_t now_ms
 
 /* If e is the revocation marker of a deleted user, returns the user's name. Otherwise returns an
  * empty span. */
-struct span revocation_get_deleted_user(const struct region_state *s, const struct region_entry *e);
+struct span revocation_marker_get_deleted_user_name(const struct region_state *s,
+                                                    const struct region_entry *e);
 /* True if `e` is a marker that records that revoked access was deliberately given again. Regions
  * also derive such markers from the writes that they receive, so their copies can have different
  * timestamps without any fault. */
@@ -492,12 +495,13 @@ bool revocation_overrides_conflict_winner(const struct region_state *s,
                                           const struct region_entry *winner);
 /* True if revocation markers will apply every change of the losing write `loser` to the winning
  * secret `winner`. */
-bool revocation_makes_secret_conflict_redundant(const struct region_state *s,
+bool revocation_markers_cover_lost_secret_write(const struct region_state *s,
                                                 const struct region_entry *loser,
                                                 const struct region_entry *winner);
 /* True if `e` is a secret, and the region that wrote `e` has also written a revocation marker for
  * that secret, for example by destroying a version. */
-bool secret_has_own_revocation_marker(const struct region_state *s, const struct region_entry *e);
+bool secret_has_revocation_from_same_region(const struct region_state *s,
+                                            const struct region_entry *e);
 
 /* Call before storing the secret `loser` as a conflict. Erases the versions that another home
  * region has destroyed, so that the conflict does not preserve their data. */
@@ -523,10 +527,10 @@ void revocation_remove_all_revoked_grants(struct region_state *s,
 /* True if anti-entropy must keep our entry `local` although its record was discarded. That is the
  * case if `local` revokes a token or certificate, and the source region's entry `remote` revokes
  * less. */
-bool denylist_local_entry_is_stricter(const struct region_state *s,
-                                      const struct region_entry *local,
-                                      const struct region_entry *remote);
-/* Replicates again the entries that denylist_local_entry_is_stricter has kept. */
+bool denylist_local_entry_revokes_more(const struct region_state *s,
+                                       const struct region_entry *local,
+                                       const struct region_entry *remote);
+/* Replicates again the entries that denylist_local_entry_revokes_more has kept. */
 void denylist_replicate_entries_again(struct region_state *s);
 
 /* ---- receive.c: applying the records of other regions ---- */
@@ -566,8 +570,8 @@ bool anti_entropy_entry_needs_repair(const struct region_state *s,
 /* Finds the value that the entry `local` overwrote, if `local` is another region's write that
  * has since been discarded. This happens when anti-entropy copies a write and the source region is
  * lost before the run completes. Returns false if there is no such value. */
-bool anti_entropy_find_undo_entry(const struct region_state *s, const struct region_entry *local,
-                                  struct region_entry *out);
+bool anti_entropy_find_backed_up_entry(const struct region_state *s,
+                                       const struct region_entry *local, struct region_entry *out);
 bool anti_entropy_must_discard_entry(const struct region_state *s, uint32_t group,
                                      const struct region_entry *local);
 enum err anti_entropy_apply_repair_command(struct region_state *s, const struct region_command *c);
@@ -585,14 +589,14 @@ struct state_before_table_change {
 /* Call when a new version of the region table takes effect. */
 void writer_id_on_region_table_change(struct region_state *s,
                                       struct state_before_table_change before);
-void region_on_history_diverged(struct region_state *s, const struct region_command *c,
-                                int64_t now_ms);
+void region_apply_fork_detected_command(struct region_state *s, const struct region_command *c,
+                                        int64_t now_ms);
 void writer_id_encode_final_positions(const struct region_state *s,
                                       const struct writer_final_position *positions,
                                       struct buf *out);
 enum err region_switch_to_new_writer_id(struct region_state *s, const struct region_command *c,
                                         int64_t now_ms, struct arena *arena);
-void region_resume_writes(struct region_state *s);
+void region_unfreeze_writes(struct region_state *s);
 void region_purge_shared_keys(struct region_state *s, int64_t now_ms, struct arena *arena);
 bool region_has_replicated_data(const struct region_state *s);
 
@@ -607,16 +611,16 @@ bool region_entry_predates_prefix_rule(const struct region_state *s, uint32_t gr
                                        const struct region_entry *e);
 /* True if `e` was replicated under an earlier sharing rule of its prefix. Every region under that
  * rule had `e`, because a rule is replaced only once they all have the same writes. */
-bool region_entry_replicated_under_old_rule(const struct region_state *s,
-                                            const struct region_entry *e);
+bool region_entry_was_replicated_by_old_rule(const struct region_state *s,
+                                             const struct region_entry *e);
 /* Stores as a conflict a write that was made under an earlier sharing rule and arrived after that
  * rule was replaced. */
 void region_save_late_write_as_conflict(struct region_state *s, const struct region_entry *late);
 /* Call after sharing rules were replaced. Moves CRDT parts to their new replication group, and
  * drops the items that are no longer needed. */
 void region_move_crdt_parts_to_new_group(struct region_state *s);
-void prefix_rule_delete_leftover_key(struct region_state *s, uint8_t space, struct span key,
-                                     bool outdated, int64_t now_ms);
+void region_delete_key_left_by_rule_change(struct region_state *s, uint8_t space, struct span key,
+                                           bool outdated, int64_t now_ms);
 
 /* ---- verdict.c ---- */
 

@@ -44,7 +44,7 @@ TEST(region_state_keeps_oldest_and_newest_hashes)
     EXPECT(has_hashes(s, 1, MAX) && has_hashes(s, LAST - MAX + 1, LAST));
     EXPECT(!region_find_chain_hash(&s->rows.items[0], 2 * MAX));
 
-    region_drop_chain_hashes(s, &s->rows.items[0], 2 * MAX);
+    region_drop_chain_hashes_up_to(s, &s->rows.items[0], 2 * MAX);
     keep_hashes(s, LAST + 1, LAST + 10);
     s = reload(s);
     EXPECT(!region_find_chain_hash(&s->rows.items[0], 1) &&

@@ -89,7 +89,7 @@ void sync_write_message_header(struct buf *out, uint8_t kind, uint64_t id, uint6
     buf_varint(out, serial);
 }
 
-void sync_begin_peer_exchange(struct region_sync *sync, struct peer *p)
+void sync_start_conversation_with_peer(struct region_sync *sync, struct peer *p)
 {
     struct exchange *x = &sync->exchange;
     x->peer = p;
@@ -278,12 +278,12 @@ bool region_sync_step(struct region_sync *sync, int64_t now_ms, int64_t wall_ms)
     }
     if (region_detect_diverged_history(sync))
         return false;
-    bool more = s->table->renewing ? region_run_writer_id_change_step(sync)
-                                   : region_rereplication_step(sync);
+    bool more =
+        s->table->renewing ? region_writer_id_change_step(sync) : region_rereplication_step(sync);
     if (!s->table->renewing && !sync->pending)
         anti_entropy_start_if_needed(sync);
     if (sync->comparison && !sync->pending)
-        more = anti_entropy_run_step(sync) || more;
+        more = anti_entropy_client_step(sync) || more;
     if (!sync->pending)
         more = prefix_rule_change_cleanup_step(sync) || more;
     if (now_ms >= sync->stable_ms)

@@ -80,9 +80,10 @@ enum err region_sync_on_heartbeat(struct region_sync *sync, struct span from, st
  * `from` is directly reachable, so it does not cause requests to be sent there. */
 enum err region_sync_on_relayed_heartbeat(struct region_sync *sync, struct span from,
                                           struct span beat, int64_t now_ms) MUST_CHECK;
-/* Records how fresh the last heartbeat of region `from` is: it shows that region's state at
+/* Records how fresh the last heartbeat of region `region` is: it shows that region's state at
  * `state_ms` or later. Call right after region_sync_on_heartbeat, if the transit time is known. */
-void region_sync_set_heartbeat_time(struct region_sync *sync, struct span from, int64_t state_ms);
+void region_sync_set_peer_state_time(struct region_sync *sync, struct span region,
+                                     int64_t state_ms);
 void region_sync_set_rtt(struct region_sync *sync, struct span region, int64_t rtt_ms);
 /* Call when the connection that carries our requests to the region has closed. */
 void region_sync_on_disconnect(struct region_sync *sync, struct span region);
@@ -90,11 +91,13 @@ void region_sync_on_disconnect(struct region_sync *sync, struct span region);
 /* ---- sending and receiving replication records ---- */
 
 /* True if the group's replication records may be sent to the region now. */
-bool region_sync_may_send(const struct region_sync *sync, struct span region, uint32_t group);
+bool region_sync_may_send_records_to(const struct region_sync *sync, struct span region,
+                                     uint32_t group);
 /* True if the named region reports having records that our region wrote and this member lacks. */
 bool region_sync_peer_is_ahead(const struct region_sync *sync, struct span region);
 /* True if the group's replication records may be accepted from the region now. */
-bool region_sync_may_receive(const struct region_sync *sync, struct span region, uint32_t group);
+bool region_sync_may_accept_records_from(const struct region_sync *sync, struct span region,
+                                         uint32_t group);
 /*
  * Call when the region cannot send the next records, because it no longer has them or its history
  * differs from ours.
@@ -163,12 +166,14 @@ struct region_peer_status region_sync_get_peer_status(const struct region_sync *
 
 struct anti_entropy_server;
 struct anti_entropy_server *anti_entropy_server_open(struct region_sync *sync, struct span region);
-void anti_entropy_server_close(struct anti_entropy_server *x); /* call before region_sync_close */
-void anti_entropy_server_on_request(struct anti_entropy_server *x, struct span request,
+/* Call before region_sync_close. */
+void anti_entropy_server_close(struct anti_entropy_server *server);
+void anti_entropy_server_on_request(struct anti_entropy_server *server, struct span request,
                                     int64_t now_ms);
 /* Call after each request and once a second. Appends a complete reply when one is ready. Returns
  * true if it must be called again in the next loop iteration. */
-bool anti_entropy_server_step(struct anti_entropy_server *x, int64_t now_ms, struct buf *reply);
+bool anti_entropy_server_step(struct anti_entropy_server *server, int64_t now_ms,
+                              struct buf *reply);
 
 /* True if authentication is off in this region but on in another region of the group. Anybody could
  * then control this region, so it must not become a home region or remove other regions. */

@@ -73,7 +73,7 @@ struct peer {
     bool auth, drained, trusted, clock_ahead;
     uint64_t origin, proof;
     int64_t heard_ms, rtt_ms, ask_from_ms;
-    /* True if region_sync_set_heartbeat_time has set state_ms for the peer's last heartbeat. */
+    /* True if region_sync_set_peer_state_time has set state_ms for the peer's last heartbeat. */
     bool timed;
     int64_t state_ms;
     struct peer_group groups[REGION_GROUPS_MAX + 1];
@@ -166,7 +166,7 @@ struct buf *sync_get_scratch_buffer(struct region_sync *sync); /* clears and ret
 /* Proposes a change of the region table, at most once per SYNC_RETRY_MS. */
 void sync_propose_region_table_change(struct region_sync *sync, struct region_change c);
 /* Starts a new exchange with p, or ends the current exchange if p is NULL. */
-void sync_begin_peer_exchange(struct region_sync *sync, struct peer *p);
+void sync_start_conversation_with_peer(struct region_sync *sync, struct peer *p);
 /* Begins a request and returns the buffer for its body. sync_send_request_to_peer sends it. */
 struct buf *sync_begin_request(struct region_sync *sync, enum message_kind kind);
 void sync_send_request_to_peer(struct region_sync *sync);
@@ -197,11 +197,11 @@ bool sync_lookup_chain_hash(const struct region_sync *sync, uint32_t group, uint
  */
 bool sync_chain_hash_mismatch(const struct region_sync *sync, uint32_t group, uint64_t writer_id,
                               struct history_position tail);
-/* Compares a peer's replication positions `h` with ours. Returns the id of a writer whose
+/* Compares a peer's replication positions `positions` with ours. Returns the id of a writer whose
  * cumulative hash differs, or 0. If several differ, this region's own id is preferred. Our own id
  * is also returned if we have lost the hash needed to check it. */
 uint64_t sync_find_diverged_writer(const struct region_sync *sync, uint32_t group,
-                                   const struct replication_positions *h);
+                                   const struct replication_positions *positions);
 /* True if this region can serve the group to a region that is catching up. */
 bool sync_can_serve_catch_up(const struct region_state *s, uint32_t group);
 void sync_advance_stable_vector(struct region_sync *sync, uint32_t group);
@@ -214,10 +214,10 @@ enum restamp_step { RESTAMP_WAIT, RESTAMP_SWITCH, RESTAMP_CANCEL };
  * writer id. Sets *valid_hlc to the highest timestamp that needs no correction, which it learns
  * from the other regions' heartbeats. If those do not arrive in time, the correction is cancelled.
  * Before cluster version 24, the switch then happens anyway and no timestamp is corrected. */
-enum restamp_step clock_correction_next_step(struct region_sync *sync,
-                                             const struct writer_final_position *positions,
-                                             uint64_t *valid_hlc);
-void clock_correction_enqueue_write(struct region_sync *sync, const struct region_entry *e);
+enum restamp_step clock_correction_decide_writer_id_switch(
+    struct region_sync *sync, const struct writer_final_position *positions, uint64_t *valid_hlc);
+void clock_correction_queue_for_new_timestamp(struct region_sync *sync,
+                                              const struct region_entry *e);
 bool clock_correction_propose_queued_writes(
     struct region_sync *sync); /* returns false if no writes were queued */
 void clock_correction_clear_write_queue(struct region_sync *sync);
@@ -225,7 +225,7 @@ void clock_correction_clear_write_queue(struct region_sync *sync);
 /* ---- the leader's work; a step returns true if it has more to do at once ---- */
 
 bool region_detect_diverged_history(struct region_sync *sync); /* true if it proposed a command */
-bool region_run_writer_id_change_step(struct region_sync *sync);
+bool region_writer_id_change_step(struct region_sync *sync);
 bool region_rereplication_step(struct region_sync *sync);
 void region_rereplication_stop(struct region_sync *sync);
 void prefix_rule_activate_next_if_ready(struct region_sync *sync);
@@ -247,20 +247,21 @@ struct fork_check {
     struct region_vector unverified;
 };
 /* Call while the exchange is not waiting. Returns true once all streams have been checked. */
-bool fork_check_run_step(struct region_sync *sync, struct fork_check *v);
+bool fork_check_compare_chain_hashes_step(struct region_sync *sync, struct fork_check *check);
 /* Directs further requests to the anti-entropy source again, after a request went to the region
  * that wrote a stream. */
-void fork_check_switch_to_source_peer(struct region_sync *sync, const struct fork_check *v);
+void fork_check_return_to_anti_entropy_source(struct region_sync *sync,
+                                              const struct fork_check *check);
 /* True if the local entry `e` comes from a writer whose history we could not verify against the
  * source region's. The source then may never have had `e`, even though it has applied a record with
  * the same number. */
-bool fork_check_peer_may_lack_entry(const struct region_sync *sync, const struct fork_check *v,
+bool fork_check_is_entry_unverified(const struct region_sync *sync, const struct fork_check *check,
                                     const struct region_entry *e);
 
 /* ---- compare.c ---- */
 
 void anti_entropy_start(struct region_sync *sync, struct peer *p, uint32_t group, bool repair);
-bool anti_entropy_run_step(struct region_sync *sync);
+bool anti_entropy_client_step(struct region_sync *sync);
 void anti_entropy_close(struct region_sync *sync);
 /* Returns the group that an anti-entropy repair is running for, or 0. */
 uint32_t anti_entropy_group_under_repair(const struct region_sync *sync);

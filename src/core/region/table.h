@@ -194,7 +194,7 @@ enum writer_retirement_reason regions_local_region_removal_reason(const struct r
 enum writer_retirement_reason regions_writer_id_change_reason(const struct regions *r);
 /* True if this region is listed first in the replication group. The first region does the tasks
  * that must run in only one region. */
-bool regions_local_is_group_coordinator(const struct regions *r, uint32_t group);
+bool regions_local_region_is_first_in_group(const struct regions *r, uint32_t group);
 bool regions_local_region_is_drained(const struct regions *r);
 /* True once every region has confirmed that all its members run cluster version 12. False without a
  * table. Only then may a region write something that an older release would misread. The result
@@ -205,7 +205,7 @@ bool regions_local_region_is_drained(const struct regions *r);
 bool regions_are_all_upgraded(const struct regions *r);
 /* Returns the regions that have not confirmed this region's proposed table, as a bit mask of
  * indexes into that table. */
-uint32_t regions_pending_table_ack_mask(const struct regions *r);
+uint32_t regions_yet_to_ack_proposed_table_mask(const struct regions *r);
 /*
  * Lists the writer ids of the regions that must have a tombstone before it can be dropped: the
  * group's regions in the current and the proposed table. Writes at most 2 * REGIONS_MAX ids to out.
@@ -279,11 +279,11 @@ enum err regions_prepare_home_move(const struct regions *r, const struct region_
 /* Finds a step that the leader must propose automatically: REGION_MOVE_TAKE or REGION_MOVE_OPEN.
  * Returns false if there is none. The caller must delay REGION_MOVE_OPEN until every key below the
  * prefix has been replicated. */
-bool regions_next_home_move_step(const struct regions *r, struct region_home_move *out);
+bool regions_find_home_move_to_propose(const struct regions *r, struct region_home_move *out);
 /* Returns how often the key's home region had moved when the given record was written, as far as
  * the record's writer knew. */
-uint64_t regions_home_generation_at_record(const struct regions *r, struct span key,
-                                           uint64_t writer_id, uint64_t record_number);
+uint64_t regions_count_home_moves_before_record(const struct regions *r, struct span key,
+                                                uint64_t writer_id, uint64_t record_number);
 
 /* The state of a prefix's home, for status output. */
 struct region_home_status {

@@ -316,7 +316,7 @@ enum err regions_gossip_validate(const struct regions *r, struct span word, stru
 
 static void drop_next(struct regions *r)
 {
-    region_table_copy_free(&r->next);
+    region_owned_table_free(&r->next);
     r->lasts.n = r->reports.n = 0;
     r->confirmed = 0;
     if (!r->now.table.epoch)
@@ -382,7 +382,7 @@ static void confirm_proposal(struct regions *r, const struct gossip *w,
         r->refused_why = why;
         return;
     }
-    region_table_copy_replace(&r->next, r->alloc, &w->next);
+    region_owned_table_assign(&r->next, r->alloc, &w->next);
     r->refused = 0;
     r->proposer = w->proposer;
     r->serial = w->serial;
@@ -400,7 +400,7 @@ static bool proposes_new_origin(const struct regions *r)
 
 bool region_new_writer_id_is_confirmed(const struct regions *r)
 {
-    return proposes_new_origin(r) && !regions_pending_table_ack_mask(r);
+    return proposes_new_origin(r) && !regions_yet_to_ack_proposed_table_mask(r);
 }
 
 /* Completes the proposed table with what the confirming regions reported: the final records of
@@ -433,7 +433,7 @@ static struct region_retired_writer *fill_in_proposal(const struct regions *r, s
 static void activate_if_confirmed(struct regions *r, struct arena *arena, int64_t now_ms)
 {
     struct region_table t;
-    if (regions_pending_table_ack_mask(r) || proposes_new_origin(r))
+    if (regions_yet_to_ack_proposed_table_mask(r) || proposes_new_origin(r))
         return;
     fill_in_proposal(r, arena, &t);
     region_table_activate(r, &t, now_ms);
@@ -535,7 +535,7 @@ enum err regions_gossip_apply(struct regions *r, struct span word, struct arena 
 void region_table_propose(struct regions *r, const struct region_table *t, struct arena *arena,
                           const struct regions_callbacks *around)
 {
-    region_table_copy_replace(&r->next, r->alloc, t);
+    region_owned_table_assign(&r->next, r->alloc, t);
     r->version++;
     r->proposer = r->origin;
     r->serial = r->version;

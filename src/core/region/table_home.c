@@ -175,8 +175,8 @@ bool region_proposed_table_replicates_key(const struct regions *r, struct span k
     return rule && key_policy(rule, key, &own) != REGION_LOCAL;
 }
 
-uint64_t regions_home_generation_at_record(const struct regions *r, struct span key,
-                                           uint64_t writer_id, uint64_t record_number)
+uint64_t regions_count_home_moves_before_record(const struct regions *r, struct span key,
+                                                uint64_t writer_id, uint64_t record_number)
 {
     const struct region_prefix_rule *rule =
         r && r->turns.n ? region_find_prefix_rule_for_key(r, key) : NULL;
@@ -218,22 +218,24 @@ struct prefix_home *region_find_or_add_home_of_prefix(struct regions *r, struct 
     return &r->homes.items[r->homes.n - 1];
 }
 
-void region_record_home_move(struct regions *r, struct span prefix, struct home_generation t)
+void region_record_home_move(struct regions *r, struct span prefix,
+                             struct home_generation generation)
 {
     const struct prefix_home *h = region_find_or_add_home_of_prefix(r, prefix);
-    t.home = (size_t)(h - r->homes.items);
+    generation.home = (size_t)(h - r->homes.items);
     for (size_t i = 0; i < r->turns.n; i++) {
         const struct home_generation *was = &r->turns.items[i];
-        if (was->home == t.home && was->turn == t.turn && was->origin == t.origin)
+        if (was->home == generation.home && was->turn == generation.turn &&
+            was->origin == generation.origin)
             return;
     }
-    VEC_PUSH(&r->turns, r->alloc, t);
+    VEC_PUSH(&r->turns, r->alloc, generation);
 }
 
-void region_update_home_if_newer(struct regions *r, struct span prefix,
-                                 const struct prefix_home *entry)
+void region_update_prefix_home_if_newer(struct regions *r, struct span prefix,
+                                        const struct prefix_home *home)
 {
-    struct prefix_home *h = region_find_or_add_home_of_prefix(r, prefix), next = *entry;
+    struct prefix_home *h = region_find_or_add_home_of_prefix(r, prefix), next = *home;
     if (next.turn < h->turn || (next.turn == h->turn && mark_compare(&next.mark, &h->mark) <= 0))
         return;
     next.prefix = h->prefix;
@@ -242,10 +244,10 @@ void region_update_home_if_newer(struct regions *r, struct span prefix,
     r->version++;
 }
 
-bool region_home_entry_is_in_group(const struct regions *r, const struct prefix_home *h,
-                                   uint32_t group)
+bool region_prefix_home_is_in_group(const struct regions *r, const struct prefix_home *home,
+                                    uint32_t group)
 {
-    const struct region_prefix_rule *rule = region_find_prefix_rule_for_key(r, home_prefix(h));
+    const struct region_prefix_rule *rule = region_find_prefix_rule_for_key(r, home_prefix(home));
     return !group || (rule && rule->group == group);
 }
 
@@ -256,13 +258,13 @@ void region_undo_home_moves_after_record(struct regions *r, uint32_t group, uint
     for (size_t i = 0; i < r->homes.n; i++) {
         struct prefix_home *h = &r->homes.items[i];
         if (h->mark.origin == writer_id && h->mark.number > record_number &&
-            region_home_entry_is_in_group(r, h, group))
+            region_prefix_home_is_in_group(r, h, group))
             *h = (struct prefix_home){ .prefix = h->prefix, .prefix_len = h->prefix_len };
     }
     for (size_t i = 0; i < r->turns.n; i++) {
         struct home_generation t = r->turns.items[i];
         if (t.origin != writer_id || t.number <= record_number ||
-            !region_home_entry_is_in_group(r, &r->homes.items[t.home], group))
+            !region_prefix_home_is_in_group(r, &r->homes.items[t.home], group))
             r->turns.items[kept++] = t;
     }
     r->turns.n = kept;
@@ -308,7 +310,7 @@ static enum err apply_home_op(struct regions *r, struct span body, struct region
     if (!handed)
         region_record_home_move(
             r, prefix, (struct home_generation){ 0, entry.turn, mark.origin, mark.number });
-    region_update_home_if_newer(r, prefix, &entry);
+    region_update_prefix_home_if_newer(r, prefix, &entry);
     return ERR_OK;
 }
 
@@ -395,7 +397,7 @@ enum err regions_prepare_home_move(const struct regions *r, const struct region_
     return ERR_OK;
 }
 
-bool regions_next_home_move_step(const struct regions *r, struct region_home_move *out)
+bool regions_find_home_move_to_propose(const struct regions *r, struct region_home_move *out)
 {
     const struct region_table *t = regions_current_table(r);
     for (size_t i = 0; t && i < t->n_rules; i++) {

@@ -10,9 +10,9 @@ struct region_owned_table {
     struct region_table table; /* epoch is 0 if there is no table */
 };
 /* Copies t into c and frees c's previous table. t may be that previous table. */
-void region_table_copy_replace(struct region_owned_table *c, struct alloc *alloc,
-                               const struct region_table *t);
-void region_table_copy_free(struct region_owned_table *c);
+void region_owned_table_assign(struct region_owned_table *destination, struct alloc *alloc,
+                               const struct region_table *source);
+void region_owned_table_free(struct region_owned_table *table);
 
 struct region_name {
     uint8_t len, bytes[REGION_NAME_MAX];
@@ -82,7 +82,7 @@ struct regions {
     bool auth;      /* true if authentication was enabled at the last table command */
     uint64_t proof; /* fingerprint of the seal key */
     uint32_t auth_groups; /* bit (id - 1) is set if a peer in that group has authentication on */
-    bool restore_rules;   /* see region_enable_restore_rules; not saved */
+    bool restore_rules;   /* see region_enable_repeated_restore_handling; not saved */
     /* The progress of a timestamp correction (restamp.c): the last corrected timestamp that was
      * assigned, and the original timestamp of that write. restamp_hlc starts at the highest valid
      * timestamp. */
@@ -167,7 +167,8 @@ bool region_is_initial_sync_done(const struct regions *r, const struct region_pr
 /* True if this region shared the rule's prefix, and has yet to replicate the keys that it already
  * had there. */
 bool region_must_send_initial_sync(const struct regions *r, const struct region_prefix_rule *rule);
-void region_record_home_move(struct regions *r, struct span prefix, struct home_generation t);
+void region_record_home_move(struct regions *r, struct span prefix,
+                             struct home_generation generation);
 /* Undoes the home region changes that the writer `writer_id` made after the given record number. */
 void region_undo_home_moves_after_record(struct regions *r, uint32_t group, uint64_t writer_id,
                                          uint64_t record_number);
@@ -178,13 +179,13 @@ void region_clear_homes_of_changed_prefixes(struct regions *r, const struct regi
 bool region_home_move_is_stale(const struct regions *r, struct span body, uint32_t group,
                                uint64_t hlc);
 /* Encodes the home regions of a group's prefixes, or of all prefixes if group is 0. */
-void region_encode_home_entries(const struct regions *r, uint32_t group, struct buf *out);
+void region_encode_prefix_homes(const struct regions *r, uint32_t group, struct buf *out);
 /* if r is NULL, only validates */
 void region_decode_and_merge_prefix_homes(struct regions *r, struct decoder *in);
-void region_update_home_if_newer(struct regions *r, struct span prefix,
-                                 const struct prefix_home *entry);
-bool region_home_entry_is_in_group(const struct regions *r, const struct prefix_home *h,
-                                   uint32_t group);
+void region_update_prefix_home_if_newer(struct regions *r, struct span prefix,
+                                        const struct prefix_home *home);
+bool region_prefix_home_is_in_group(const struct regions *r, const struct prefix_home *home,
+                                    uint32_t group);
 /* True if the proposed region table would replicate the key. Sets *shared_by_this_region if this
  * region is the one that shares the key's prefix. */
 bool region_proposed_table_replicates_key(const struct regions *r, struct span key,

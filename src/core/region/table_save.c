@@ -19,11 +19,11 @@ static void save_table(struct buf *out, const struct region_owned_table *c)
 
 /* Writes two lists: the prefixes' home regions, then the history of their generations. A byte 1
  * precedes each item, and a byte 0 ends each list. */
-void region_encode_home_entries(const struct regions *r, uint32_t group, struct buf *out)
+void region_encode_prefix_homes(const struct regions *r, uint32_t group, struct buf *out)
 {
     for (size_t i = 0; i < r->homes.n; i++) {
         const struct prefix_home *h = &r->homes.items[i];
-        if (!region_home_entry_is_in_group(r, h, group))
+        if (!region_prefix_home_is_in_group(r, h, group))
             continue;
         buf_u8(out, 1);
         buf_sized(out, home_prefix(h));
@@ -38,7 +38,7 @@ void region_encode_home_entries(const struct regions *r, uint32_t group, struct 
     buf_u8(out, 0);
     for (size_t i = 0; i < r->turns.n; i++) {
         const struct home_generation *t = &r->turns.items[i];
-        if (!region_home_entry_is_in_group(r, &r->homes.items[t->home], group))
+        if (!region_prefix_home_is_in_group(r, &r->homes.items[t->home], group))
             continue;
         buf_u8(out, 1);
         buf_sized(out, home_prefix(&r->homes.items[t->home]));
@@ -63,7 +63,7 @@ static void save_status(const struct regions *r, struct buf *out)
         buf_varint(out, r->reports.items[i].tail.number);
         buf_u64(out, r->reports.items[i].tail.chain);
     }
-    region_encode_home_entries(r, 0, out);
+    region_encode_prefix_homes(r, 0, out);
 }
 
 void regions_save(const struct regions *r, struct buf *out)
@@ -139,7 +139,7 @@ static enum err load_table(struct regions *r, struct span *s, struct region_owne
     arena_open(&arena, r->alloc);
     enum err err = region_table_decode(bytes, &arena, &t);
     if (err == ERR_OK)
-        region_table_copy_replace(out, r->alloc, &t);
+        region_owned_table_assign(out, r->alloc, &t);
     arena_close(&arena);
     return err;
 }
@@ -190,7 +190,7 @@ void region_decode_and_merge_prefix_homes(struct regions *r, struct decoder *in)
         region_name_set(&h.from, decoder_read_bytes(in, REGION_NAME_MAX));
         in->bad = in->bad || !prefix.len;
         if (r && !in->bad)
-            region_update_home_if_newer(r, prefix, &h);
+            region_update_prefix_home_if_newer(r, prefix, &h);
     }
     while (decoder_read_byte(in, 1)) {
         struct span prefix = decoder_read_bytes(in, REGION_PREFIX_MAX);

@@ -5,25 +5,25 @@
 
 /* ---- copies ---- */
 
-void region_table_copy_free(struct region_owned_table *c)
+void region_owned_table_free(struct region_owned_table *table)
 {
-    if (c->table.epoch)
-        arena_close(&c->arena);
-    c->table = (struct region_table){ 0 };
+    if (table->table.epoch)
+        arena_close(&table->arena);
+    table->table = (struct region_table){ 0 };
 }
 
-void region_table_copy_replace(struct region_owned_table *c, struct alloc *alloc,
-                               const struct region_table *t)
+void region_owned_table_assign(struct region_owned_table *destination, struct alloc *alloc,
+                               const struct region_table *source)
 {
-    struct region_owned_table old = *c;
+    struct region_owned_table old = *destination;
     struct buf bytes;
-    arena_open_small(&c->arena, alloc);
+    arena_open_small(&destination->arena, alloc);
     buf_open(&bytes, alloc);
-    region_table_encode(t, &bytes);
-    enum err err = region_table_decode(buf_all(&bytes), &c->arena, &c->table);
+    region_table_encode(source, &bytes);
+    enum err err = region_table_decode(buf_all(&bytes), &destination->arena, &destination->table);
     CHECK(err == ERR_OK); /* the code that built the table has already validated it */
     buf_close(&bytes);
-    region_table_copy_free(&old);
+    region_owned_table_free(&old);
 }
 
 void region_name_set(struct region_name *n, struct span name)
@@ -47,9 +47,9 @@ void regions_close(struct regions *r)
 {
     if (!r)
         return;
-    region_table_copy_free(&r->now);
-    region_table_copy_free(&r->next);
-    region_table_copy_free(&r->former);
+    region_owned_table_free(&r->now);
+    region_owned_table_free(&r->next);
+    region_owned_table_free(&r->former);
     VEC_CLOSE(&r->reports, r->alloc);
     for (size_t i = 0; i < r->homes.n; i++)
         mem_free(r->alloc, r->homes.items[i].prefix, r->homes.items[i].prefix_len);
@@ -103,7 +103,7 @@ enum writer_retirement_reason regions_writer_id_change_reason(const struct regio
     return r ? r->renewing : REGION_END_NONE;
 }
 
-bool regions_local_is_group_coordinator(const struct regions *r, uint32_t group)
+bool regions_local_region_is_first_in_group(const struct regions *r, uint32_t group)
 {
     const struct region_group *g = r ? region_group_find(&r->now.table, group) : NULL;
     return g && g->regions &&
@@ -120,7 +120,7 @@ bool regions_are_all_upgraded(const struct regions *r)
     return r && r->now.table.upgraded;
 }
 
-uint32_t regions_pending_table_ack_mask(const struct regions *r)
+uint32_t regions_yet_to_ack_proposed_table_mask(const struct regions *r)
 {
     uint32_t needed = 0;
     if (!regions_proposed_table(r) || r->proposer != r->origin)
@@ -244,7 +244,7 @@ static void follow_origin(struct regions *r, const struct region_table *t, int64
     int at = region_find_index_by_name(t, name_of(&r->self));
     bool was_in = region_find_index_by_name(&r->now.table, name_of(&r->self)) >= 0;
     if (at < 0 && was_in)
-        region_table_copy_replace(&r->former, r->alloc, &r->now.table);
+        region_owned_table_assign(&r->former, r->alloc, &r->now.table);
     if (at < 0 && (was_in || region_find_retired_writer_id(t, 0, r->origin))) {
         r->origin = region_generate_writer_id(r, now_ms);
         r->drained = false;
@@ -273,8 +273,8 @@ void region_table_activate(struct regions *r, const struct region_table *t, int6
     if (t->cut != was->cut)
         region_clear_homes_of_changed_prefixes(r, t);
     follow_origin(r, t, now_ms);
-    region_table_copy_replace(&r->now, r->alloc, t);
-    region_table_copy_free(&r->next);
+    region_owned_table_assign(&r->now, r->alloc, t);
+    region_owned_table_free(&r->next);
     r->lasts.n = r->reports.n = 0;
     r->confirmed = 0;
     r->version++;

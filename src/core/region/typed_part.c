@@ -73,16 +73,16 @@ static int compare(const struct crdt_part *a, const struct crdt_part *b)
     return (a->origin > b->origin) - (a->origin < b->origin);
 }
 
-struct crdt_part *crdt_part_upsert(struct crdt *t, struct crdt_part name)
+struct crdt_part *crdt_part_upsert(struct crdt *crdt, struct crdt_part name)
 {
     size_t at = 0;
-    while (at < t->n && compare(&t->parts[at], &name) < 0)
+    while (at < crdt->n && compare(&crdt->parts[at], &name) < 0)
         at++;
-    if (at == t->n || compare(&t->parts[at], &name))
-        *insert(t, at) = name;
-    t->parts[at].changed = true;
-    t->parts[at].gone = false;
-    return &t->parts[at];
+    if (at == crdt->n || compare(&crdt->parts[at], &name))
+        *insert(crdt, at) = name;
+    crdt->parts[at].changed = true;
+    crdt->parts[at].gone = false;
+    return &crdt->parts[at];
 }
 
 /* Walks the search tree and counts the CRDT parts that belong to `key`. Also appends them to `t` in

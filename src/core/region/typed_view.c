@@ -40,11 +40,11 @@ static bool sum_counter(const struct crdt *t, int64_t *out)
 
 /* Returns a region's share of a bounded counter: its own additions, plus the transfers that it
  * received, minus the transfers that it gave. */
-int64_t crdt_get_bounded_counter_share(const struct crdt *t, struct span region)
+int64_t crdt_get_bounded_counter_share(const struct crdt *crdt, struct span region)
 {
     uint64_t sum = 0;
-    for (size_t i = 0; i < t->n; i++) {
-        const struct crdt_part *p = &t->parts[i];
+    for (size_t i = 0; i < crdt->n; i++) {
+        const struct crdt_part *p = &crdt->parts[i];
         sum += span_equal(p->region, region) ? (uint64_t)p->amount : 0;
         sum -= span_equal(p->value, region) ? (uint64_t)p->amount : 0;
     }
@@ -74,17 +74,17 @@ static bool write_bounded(const struct crdt *t, struct jsonw *w)
 
 /* ---- sets, siblings, first writer, max and min ---- */
 
-struct span crdt_format_sibling_id(const struct crdt *t, const struct crdt_part *p)
+struct span crdt_format_concurrent_value_id(const struct crdt *crdt, const struct crdt_part *p)
 {
     char text[40];
     snprintf(text, sizeof(text), "%" PRIx64 "-%" PRIx64, p->id, p->origin);
-    return arena_copy(t->arena, span_text(text));
+    return arena_copy(crdt->arena, span_text(text));
 }
 
 static void write_sibling(const struct crdt *t, const struct crdt_part *p, struct jsonw *w)
 {
     jsonw_object(w);
-    jsonw_put_text(w, "id", crdt_format_sibling_id(t, p));
+    jsonw_put_text(w, "id", crdt_format_concurrent_value_id(t, p));
     jsonw_put_text(w, "region", p->region);
     jsonw_put_raw(w, "value", p->value);
     jsonw_object_end(w);
@@ -108,39 +108,39 @@ static bool write_list(const struct crdt *t, struct jsonw *w)
     return last != NULL;
 }
 
-const struct crdt_part *crdt_find_winning_part(const struct crdt *t)
+const struct crdt_part *crdt_find_winning_part(const struct crdt *crdt)
 {
     const struct crdt_part *best = NULL;
-    for (size_t i = 0; i < t->n; i++) {
-        const struct crdt_part *p = &t->parts[i];
-        if (!p->gone && (!best || (t->type == REGION_TYPE_MAX && p->amount > best->amount) ||
-                         (t->type == REGION_TYPE_MIN && p->amount < best->amount)))
+    for (size_t i = 0; i < crdt->n; i++) {
+        const struct crdt_part *p = &crdt->parts[i];
+        if (!p->gone && (!best || (crdt->type == REGION_TYPE_MAX && p->amount > best->amount) ||
+                         (crdt->type == REGION_TYPE_MIN && p->amount < best->amount)))
             best = p;
     }
     return best;
 }
 
-bool crdt_compute_merged_value(struct region_state *s, const struct crdt *t, struct kv_put *out)
+bool crdt_compute_merged_value(struct region_state *s, const struct crdt *crdt, struct kv_put *out)
 {
-    const struct crdt_part *best = crdt_find_winning_part(t);
+    const struct crdt_part *best = crdt_find_winning_part(crdt);
     int64_t number = best ? best->amount : 0;
-    bool exists = t->type == REGION_TYPE_COUNTER ? sum_counter(t, &number) : best != NULL;
+    bool exists = crdt->type == REGION_TYPE_COUNTER ? sum_counter(crdt, &number) : best != NULL;
     struct jsonw w;
     buf_reset(&s->scratch);
     jsonw_open(&w, &s->scratch);
     out->type = KV_JSON;
-    if (t->type == REGION_TYPE_BOUNDED) {
-        exists = write_bounded(t, &w);
-    } else if (t->type == REGION_TYPE_SET || t->type == REGION_TYPE_SIBLINGS) {
-        exists = write_list(t, &w);
-    } else if (t->type == REGION_TYPE_FIRST) {
+    if (crdt->type == REGION_TYPE_BOUNDED) {
+        exists = write_bounded(crdt, &w);
+    } else if (crdt->type == REGION_TYPE_SET || crdt->type == REGION_TYPE_SIBLINGS) {
+        exists = write_list(crdt, &w);
+    } else if (crdt->type == REGION_TYPE_FIRST) {
         buf_span(&s->scratch, best ? best->value : SPAN_NONE);
         out->type = KV_BYTES;
     } else {
         jsonw_number(&w, number);
         out->type = KV_NUMBER;
     }
-    out->value = arena_copy(t->arena, buf_all(&s->scratch));
+    out->value = arena_copy(crdt->arena, buf_all(&s->scratch));
     return exists;
 }
 
@@ -168,7 +168,7 @@ static void record_losing_writers(struct region_state *s, const struct crdt *t)
     }
 }
 
-void crdt_flush_pending_merge(struct region_state *s, struct span next_key)
+void crdt_store_previous_key_merged_value(struct region_state *s, struct span next_key)
 {
     struct kv_put put = { .key = s->stale };
     struct kv_delete_result gone;
@@ -250,8 +250,9 @@ static bool continues_winner(const struct region_state *s, const struct region_e
     return won->origin == lost->origin;
 }
 
-bool crdt_convert_conflict_to_client_op(struct region_state *s, struct region_entry *loser,
-                                        const struct region_entry *winner, bool may_exist)
+bool crdt_describe_lost_part_as_operation(struct region_state *s, struct region_entry *loser,
+                                          const struct region_entry *winner,
+                                          bool may_exist_elsewhere)
 {
     struct crdt_part p, kept;
     struct span key;
@@ -259,7 +260,7 @@ bool crdt_convert_conflict_to_client_op(struct region_state *s, struct region_en
     if (!crdt_part_from_entry(winner, &key, &kept) || !crdt_part_from_entry(loser, &key, &p) ||
         (p.tag == TAG_TRANSFER && !s->recovery_rules) || (p.tag == TAG_EXISTS && !p.gone))
         return false;
-    if (p.gone && ((kept.gone && !may_exist) || was_replaced(s, key, &p, loser)))
+    if (p.gone && ((kept.gone && !may_exist_elsewhere) || was_replaced(s, key, &p, loser)))
         return false;
     uint8_t type = region_table_key_crdt_type(s->table, key);
     bool exact = continues_winner(s, loser, winner);

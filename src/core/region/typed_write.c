@@ -77,7 +77,7 @@ static bool may_reclaim(const struct region_state *s, uint32_t group, struct spa
     bool gone = s->failover_rules ? !region_is_in_replication_group(t, from, group)
                                   : region_find_index_by_name(t, from) < 0;
     return gone && !regions_proposed_table(s->table) &&
-           regions_local_is_group_coordinator(s->table, group);
+           regions_local_region_is_first_in_group(s->table, group);
 }
 
 static enum err plan_bounded(struct operation *o)
@@ -168,7 +168,7 @@ static enum err plan_siblings(struct operation *o)
         return ERR_REGION_TYPE;
     for (size_t i = 0; i < o->t->n; i++) {
         struct crdt_part *p = &o->t->parts[i];
-        if (list_contains(replaces, crdt_format_sibling_id(o->t, p)))
+        if (list_contains(replaces, crdt_format_concurrent_value_id(o->t, p)))
             drop(p);
         else if (span_equal(p->region, o->fresh.region))
             return ERR_REGION_SIBLING;

@@ -38,13 +38,14 @@ static void ask_for_hash(struct region_sync *y, struct fork_check *v, struct pee
     sync_send_request_to_peer(y);
 }
 
-void fork_check_switch_to_source_peer(struct region_sync *sync, const struct fork_check *v)
+void fork_check_return_to_anti_entropy_source(struct region_sync *sync,
+                                              const struct fork_check *check)
 {
     struct exchange *x = &sync->exchange;
-    if (!v->source || !x->peer || x->peer == v->source)
+    if (!check->source || !x->peer || x->peer == check->source)
         return;
-    x->peer = v->source;
-    x->serial = v->source_serial;
+    x->peer = check->source;
+    x->serial = check->source_serial;
 }
 
 /* Verifies our chain hash of one stream. Returns false while waiting for a reply. `answer` is the
@@ -80,24 +81,24 @@ static bool verify_stream(struct region_sync *y, struct fork_check *v, const str
     return true;
 }
 
-bool fork_check_run_step(struct region_sync *sync, struct fork_check *v)
+bool fork_check_compare_chain_hashes_step(struct region_sync *sync, struct fork_check *check)
 {
     struct exchange *x = &sync->exchange;
     uint64_t answer = x->answered == MESSAGE_CHAIN ? decoder_read_u64(&x->in) : 0;
     x->asked = x->answered = 0;
-    fork_check_switch_to_source_peer(sync, v);
-    for (; v->next < v->theirs.n; v->next++) {
-        if (!verify_stream(sync, v, &v->theirs.items[v->next], answer))
+    fork_check_return_to_anti_entropy_source(sync, check);
+    for (; check->next < check->theirs.n; check->next++) {
+        if (!verify_stream(sync, check, &check->theirs.items[check->next], answer))
             return false;
-        v->attempts = 0;
+        check->attempts = 0;
         answer = 0;
     }
     return true;
 }
 
-bool fork_check_peer_may_lack_entry(const struct region_sync *sync, const struct fork_check *v,
+bool fork_check_is_entry_unverified(const struct region_sync *sync, const struct fork_check *check,
                                     const struct region_entry *e)
 {
-    return entry_is_valid(e) && entry_is_in_vector(e, &v->unverified) &&
-           !is_stable(sync, v, (struct region_record_id){ e->origin, e->number });
+    return entry_is_valid(e) && entry_is_in_vector(e, &check->unverified) &&
+           !is_stable(sync, check, (struct region_record_id){ e->origin, e->number });
 }

@@ -44,7 +44,8 @@ void region_advance_applied_position(struct region_state *s, uint32_t group, uin
 static void find_deps(struct region_state *s, uint32_t group, struct region_vector *deps)
 {
     const struct group *g = &s->groups[group];
-    const struct region_vector *seen = region_writer_version_vector(s, group, s->table->origin);
+    const struct region_vector *seen =
+        region_writer_last_known_version_vector(s, group, s->table->origin);
     for (size_t i = 0; i < g->rows.n; i++) {
         const struct writer_state *row = &s->rows.items[g->rows.items[i]];
         uint64_t number = region_vector_get(&g->applied, row->origin);
@@ -104,7 +105,7 @@ static const struct kv_stamp *stamp_key(void *context, struct span key, int64_t 
     return &s->stamp;
 }
 
-void region_write_begin(struct region_state *s, uint32_t group)
+void region_begin_shared_key_write(struct region_state *s, uint32_t group)
 {
     struct region_entry dot;
     region_set_entry_timestamp_and_record_id(s, group, region_next_hlc(s), &dot);
@@ -133,8 +134,9 @@ static void store_changed_parts(struct region_state *s, const struct crdt *t,
     }
 }
 
-void region_write_end(struct region_state *s, const struct kv_change *changes, size_t n,
-                      const struct region_write_info *about, struct arena *arena)
+void region_end_write_and_replicate(struct region_state *s, const struct kv_change *changes,
+                                    size_t n, const struct region_write_info *about,
+                                    struct arena *arena)
 {
     struct ops ops = { 0 };
     for (size_t i = 0; i < n; i++) {
@@ -247,7 +249,7 @@ void region_rereplicate_entry(struct region_state *s, uint8_t space, struct span
               !clock_correction_set_entry_timestamp(s, group, &e, hlc, now_ms)))
         return;
     else if (r->renewing == REGION_END_FORKED && s->rewind_rules)
-        region_renumber_entry_after_fork(s, &e, now_ms);
+        region_assign_new_entry_version_after_fork(s, &e, now_ms);
     region_set_entry_timestamp_and_record_id(s, group, e.hlc, &e);
     struct region_op op = region_op_from_entry(&e);
     region_entry_store(s, group, &e);

@@ -102,7 +102,7 @@ static const struct kv_version *current_flag(const struct write *w)
 {
     const struct kv_version *found = w->old;
     struct span environment, name, chain[ENVIRONMENT_LEVELS_MAX];
-    rollout_split_key(w->put->key, &environment, &name);
+    rollout_parse_key_environment_and_name(w->put->key, &environment, &name);
     size_t levels = found ? 0 : environment_load_ancestry(w->kv, environment, 0, w->arena, chain);
     for (size_t i = 1; i < levels && !found; i++)
         found = kv_get(w->kv, flagset_key(w->arena, chain[i], name), 0);
@@ -331,8 +331,8 @@ static bool withdraws_version(const struct kv_version *stored, struct span value
     return false;
 }
 
-bool space_reserve_put_may_be_essential(const struct kv *kv, struct span key, struct span value,
-                                        struct arena *arena)
+bool space_reserve_put_may_disable_or_revoke(const struct kv *kv, struct span key,
+                                             struct span value, struct arena *arena)
 {
     switch (keys_find_reserved_prefix(key)) {
     case KEYS_FLAG:

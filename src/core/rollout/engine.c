@@ -47,26 +47,26 @@ static int64_t fresh_from_ms(const struct rollout *r, const struct rollout_leade
     return now_ms >= bake_end_ms(r, m) ? bake_end_ms(r, m) : m->seen_ms;
 }
 
-bool rollout_gate_poll_is_due(const struct rollout *r, const struct rollout_leader_state *m,
+bool rollout_gate_poll_is_due(const struct rollout *r, const struct rollout_leader_state *leader,
                               size_t gate, int64_t now_ms, int64_t interval_ms)
 {
     return is_remote_gate(r->plan.gates[gate].kind) &&
-           (m->asked_ms[gate] < fresh_from_ms(r, m, now_ms) ||
-            now_ms - m->asked_ms[gate] >= interval_ms);
+           (leader->asked_ms[gate] < fresh_from_ms(r, leader, now_ms) ||
+            now_ms - leader->asked_ms[gate] >= interval_ms);
 }
 
-void rollout_gate_record_result(const struct rollout *r, struct rollout_leader_state *m,
+void rollout_gate_record_result(const struct rollout *r, struct rollout_leader_state *leader,
                                 size_t gate, int64_t queried_ms, struct rollout_gate_result answer)
 {
     bool bad = answer.verdict == ROLLOUT_BREAKS;
-    bool once = r->plan.gates[gate].kind == ROLLOUT_QUERY && !m->outside[gate];
-    struct rollout_gate_result *kept = &m->gates[ROLLOUT_BUILTIN_GATES + gate];
+    bool once = r->plan.gates[gate].kind == ROLLOUT_QUERY && !leader->outside[gate];
+    struct rollout_gate_result *kept = &leader->gates[ROLLOUT_BUILTIN_GATES + gate];
     if (kept->verdict == ROLLOUT_BREAKS)
         return; /* never overwrite a gate's failure with a later result */
     if (bad && (once || !r->state.n_waves))
         answer.verdict = ROLLOUT_HOLDS;
-    m->outside[gate] = bad;
-    m->asked_ms[gate] = queried_ms;
+    leader->outside[gate] = bad;
+    leader->asked_ms[gate] = queried_ms;
     *kept = answer;
 }
 
@@ -95,7 +95,7 @@ static const char *rollback_reason(const struct step_context *x, struct span *ga
 {
     struct span environment, name;
     if (x->r->overtaken.len) {
-        rollout_split_key(x->r->overtaken, &environment, &name);
+        rollout_parse_key_environment_and_name(x->r->overtaken, &environment, &name);
         return arena_format(x->arena, "%.*s was written for everybody", SPAN_ARG(name));
     }
     for (size_t i = 0; i < ROLLOUT_BUILTIN_GATES + x->r->plan.n_gates; i++)
@@ -176,14 +176,14 @@ static bool fill_wave(struct step_context *x)
 
 static void set_goal(struct step_context *x, int64_t goal)
 {
-    int64_t stop = rollout_next_pause_bucket(&x->r->plan, x->s, x->f->census);
+    int64_t stop = rollout_find_bucket_to_pause_wave_at(&x->r->plan, x->s, x->f->census);
     x->s->goal = stop < goal ? stop : goal;
     x->s->final_goal = stop < goal ? goal : 0;
 }
 
 /* Resumes adding clients to a wave that was paused before it reached its full size. A wave pauses
  * to give an observation period to an environment whose clients missed an earlier, smaller wave
- * (rollout_next_pause_bucket). */
+ * (rollout_find_bucket_to_pause_wave_at). */
 static bool continue_wave(struct step_context *x)
 {
     set_goal(x, x->s->final_goal);
@@ -233,7 +233,8 @@ static bool open_wave(struct step_context *x)
             s, "wave", SPAN("no connected client matches the next wave"), x->f->wall_ms);
     goal = pick_remote_canaries(x, goal);
     s->bounds[s->n_waves++] = 0;
-    set_goal(x, goal ? goal : ROLLOUT_BOUND_ALL * rollout_wave_fraction(w) / ROLLOUT_SHARE_SCALE);
+    set_goal(x, goal ? goal
+                     : ROLLOUT_BOUND_ALL * rollout_wave_share_of_users(w) / ROLLOUT_SHARE_SCALE);
     s->n_approvals = 0;
     enter_phase(x, ROLLOUT_GOING, "wave", rollout_wave_name(w, x->arena));
     fill_wave(x);
@@ -313,7 +314,8 @@ static bool is_blocked_besides_silence(const struct step_context *x)
     for (size_t i = ROLLOUT_HEALTH; i < ROLLOUT_BUILTIN_GATES + x->r->plan.n_gates; i++) {
         enum rollout_verdict v = verdict_at(x, i, false);
         bool moot = kind_at(x->r, i) == ROLLOUT_QUERY && !x->k->running &&
-                    rollout_promql_uses_host_vars(x->r->plan.gates[i - ROLLOUT_BUILTIN_GATES].text);
+                    rollout_promql_uses_host_list_variables(
+                        x->r->plan.gates[i - ROLLOUT_BUILTIN_GATES].text);
         if (!moot && (v == ROLLOUT_HOLDS || v == ROLLOUT_PENDING))
             return true;
     }
@@ -398,18 +400,18 @@ static bool advance(struct step_context *x)
     return baked ? advance_after_bake(x) : continue_rollout(x);
 }
 
-bool rollout_compute_next_state(const struct rollout *r, struct rollout_leader_state *m,
-                                const struct rollout_inputs *f, struct arena *arena,
+bool rollout_compute_next_state(const struct rollout *r, struct rollout_leader_state *leader,
+                                const struct rollout_inputs *inputs, struct arena *arena,
                                 struct rollout_state *next)
 {
-    CHECK(r->state.phase < ROLLOUT_DONE && f->now_ms > 0);
+    CHECK(r->state.phase < ROLLOUT_DONE && inputs->now_ms > 0);
     *next = r->state;
-    sync_with_wave(r, m, f->now_ms);
+    sync_with_wave(r, leader, inputs->now_ms);
     bool changed = rollout_update_tracked_processes(
-        &r->plan, next, f, rollout_census_interval_ms(m, f->now_ms), arena);
-    struct rollout_counts k = rollout_count_client_groups(next, f->census);
-    struct step_context x = { r, m, f, arena, next, &k };
-    rollout_evaluate_local_gates(r, m, f, &k);
+        &r->plan, next, inputs, rollout_census_interval_ms(leader, inputs->now_ms), arena);
+    struct rollout_counts k = rollout_count_client_groups(next, inputs->census);
+    struct step_context x = { r, leader, inputs, arena, next, &k };
+    rollout_evaluate_local_gates(r, leader, inputs, &k);
     rebake_after_restarts(&x);
     struct span gate = SPAN_NONE;
     const char *why = rollback_reason(&x, &gate);
@@ -421,21 +423,22 @@ bool rollout_compute_next_state(const struct rollout *r, struct rollout_leader_s
 }
 
 struct span rollout_format_gate_status(const struct rollout *r,
-                                       const struct rollout_leader_state *m, int64_t now_ms,
+                                       const struct rollout_leader_state *leader, int64_t now_ms,
                                        struct arena *arena)
 {
     struct buf b;
     struct jsonw w = { &b, false };
     buf_open(&b, arena->alloc);
     jsonw_object(&w);
-    if (m->baking_ms && m->n_waves == r->state.n_waves && m->n_waves)
+    if (leader->baking_ms && leader->n_waves == r->state.n_waves && leader->n_waves)
         jsonw_put_number(&w, "bake_left_ms",
-                         bake_end_ms(r, m) > now_ms ? bake_end_ms(r, m) - now_ms : 0);
+                         bake_end_ms(r, leader) > now_ms ? bake_end_ms(r, leader) - now_ms : 0);
     jsonw_put_array(&w, "gates");
     for (size_t i = 0; i < ROLLOUT_BUILTIN_GATES + r->plan.n_gates; i++) {
         jsonw_object(&w);
-        jsonw_put_text_if_set(&w, "verdict", span_text(rollout_verdict_name(m->gates[i].verdict)));
-        jsonw_put_text_if_set(&w, "why", span_text(m->gates[i].why));
+        jsonw_put_text_if_set(&w, "verdict",
+                              span_text(rollout_verdict_name(leader->gates[i].verdict)));
+        jsonw_put_text_if_set(&w, "why", span_text(leader->gates[i].why));
         jsonw_object_end(&w);
     }
     jsonw_array_end(&w);

@@ -167,16 +167,19 @@ static struct rollout_gate_result evaluate_approvals(const struct rollout *r, in
         "wave %zu has %zu of %lld approvals", s->n_waves + 1, s->n_approvals, (long long)persons);
 }
 
-void rollout_evaluate_local_gates(const struct rollout *r, struct rollout_leader_state *m,
-                                  const struct rollout_inputs *f, const struct rollout_counts *k)
+void rollout_evaluate_local_gates(const struct rollout *r, struct rollout_leader_state *leader,
+                                  const struct rollout_inputs *inputs,
+                                  const struct rollout_counts *counts)
 {
-    struct rollout_gate_result *clients = &m->gates[ROLLOUT_CLIENTS];
-    *clients = evaluate_clients(r, m, f, k);
-    rollout_keep_worse_gate_result(clients, rollout_evaluate_region_reports(r, f, k->failed));
-    m->gates[ROLLOUT_HEALTH] = evaluate_health(r, m, f->now_ms, k);
+    struct rollout_gate_result *clients = &leader->gates[ROLLOUT_CLIENTS];
+    *clients = evaluate_clients(r, leader, inputs, counts);
+    rollout_keep_worse_gate_result(clients,
+                                   rollout_evaluate_region_reports(r, inputs, counts->failed));
+    leader->gates[ROLLOUT_HEALTH] = evaluate_health(r, leader, inputs->now_ms, counts);
     for (size_t i = 0; i < r->plan.n_gates; i++)
         if (r->plan.gates[i].kind == ROLLOUT_PERSON)
-            m->gates[ROLLOUT_BUILTIN_GATES + i] = evaluate_approvals(r, r->plan.gates[i].persons);
+            leader->gates[ROLLOUT_BUILTIN_GATES + i] =
+                evaluate_approvals(r, r->plan.gates[i].persons);
 }
 
 /* ---- query gates: https://prometheus.io/docs/prometheus/latest/querying/api/ ---- */
@@ -194,7 +197,7 @@ static size_t variable_at(struct span s)
     return len < s.len && is_identifier_char(s.data[len]) ? 0 : len;
 }
 
-bool rollout_promql_uses_host_vars(struct span query)
+bool rollout_promql_uses_host_list_variables(struct span query)
 {
     while (query.len && !variable_at(query))
         query = span_from(query, 1);
@@ -221,7 +224,7 @@ static bool hosts_pattern(const struct rollout_census *c, bool in, struct buf *o
     buf_u8(out, '(');
     for (size_t i = 0; i < c->n && n < ROLLOUT_HOSTS_MAX; i++) {
         const struct rollout_client *x = &c->clients[i];
-        bool skips = !rollout_client_is_participant(x) || !x->host.len ||
+        bool skips = !rollout_client_is_in_group_and_not_gone(x) || !x->host.len ||
                      in != !!(x->flags & ROLLOUT_DELIVERED);
         for (size_t k = 0; k < n && !skips; k++)
             skips = span_equal(told[k], x->host);
@@ -234,8 +237,8 @@ static bool hosts_pattern(const struct rollout_census *c, bool in, struct buf *o
     return n > 0;
 }
 
-bool rollout_promql_expand_host_vars(struct span query, const struct rollout_census *c,
-                                     struct buf *out)
+bool rollout_promql_expand_host_list_variables(struct span query, const struct rollout_census *c,
+                                               struct buf *out)
 {
     bool all = true;
     while (query.len) {

@@ -67,10 +67,11 @@ static int severity(enum rollout_verdict v)
     return v == ROLLOUT_BREAKS ? 3 : v == ROLLOUT_HOLDS ? 2 : v == ROLLOUT_PENDING;
 }
 
-void rollout_keep_worse_gate_result(struct rollout_gate_result *a, struct rollout_gate_result by)
+void rollout_keep_worse_gate_result(struct rollout_gate_result *worst,
+                                    struct rollout_gate_result by)
 {
-    if (severity(by.verdict) > severity(a->verdict))
-        *a = by;
+    if (severity(by.verdict) > severity(worst->verdict))
+        *worst = by;
 }
 
 /* Finds a client group in this region that must join the next wave so that someone acknowledges the
@@ -94,18 +95,18 @@ static int64_t find_canary(const struct rollout_state *s, const struct rollout_c
 
 struct span rollout_build_region_report(const struct rollout *shared,
                                         const struct rollout_region_report *own,
-                                        struct rollout_leader_state *m,
-                                        const struct rollout_inputs *f, struct arena *arena)
+                                        struct rollout_leader_state *leader,
+                                        const struct rollout_inputs *inputs, struct arena *arena)
 {
     struct rollout *r = ARENA_NEW(arena, struct rollout);
     struct rollout_state *s = &r->state;
     *r = *shared;
     s->roster = own->roster;
-    rollout_update_tracked_processes(&r->plan, s, f, rollout_census_interval_ms(m, f->now_ms),
-                                     arena);
-    struct rollout_counts k = rollout_count_client_groups(s, f->census);
+    rollout_update_tracked_processes(&r->plan, s, inputs,
+                                     rollout_census_interval_ms(leader, inputs->now_ms), arena);
+    struct rollout_counts k = rollout_count_client_groups(s, inputs->census);
     if (!is_current(own, s)) {
-        if (f->census->silent.len && k.failed <= r->plan.errors_max)
+        if (inputs->census->silent.len && k.failed <= r->plan.errors_max)
             return SPAN_NONE;
         /* Client groups that have disappeared since our last report may have crashed because of the
          * new values. Add them to the groups that had those values, so that the gates see them as
@@ -113,22 +114,22 @@ struct span rollout_build_region_report(const struct rollout *shared,
         int64_t fewer = own->tally.units > k.units ? own->tally.units - k.units : 0;
         rollout_store_client_group_counts(s, &k);
         s->units += fewer;
-        if (f->tracks)
-            rollout_start_tracking_wave_clients(s, f, arena);
+        if (inputs->tracks)
+            rollout_start_tracking_wave_clients(s, inputs, arena);
         /* The groups that disappeared were never tracked, so the list of processes is
          * incomplete. */
         s->roster.partial = s->roster.partial || fewer;
-        k = rollout_count_client_groups(s, f->census);
+        k = rollout_count_client_groups(s, inputs->census);
     }
-    rollout_evaluate_local_gates(r, m, f, &k);
+    rollout_evaluate_local_gates(r, leader, inputs, &k);
     for (size_t i = 0; i < r->plan.n_gates; i++)
         if (r->plan.gates[i].kind != ROLLOUT_PERSON)
-            m->gates[ROLLOUT_BUILTIN_GATES + i] =
+            leader->gates[ROLLOUT_BUILTIN_GATES + i] =
                 rollout_make_gate_result(ROLLOUT_UNUSED, "the home region asks it");
-    struct rollout_gate_result worst = m->gates[ROLLOUT_CLIENTS];
+    struct rollout_gate_result worst = leader->gates[ROLLOUT_CLIENTS];
     struct buf b;
     struct jsonw w = { &b, false };
-    rollout_keep_worse_gate_result(&worst, m->gates[ROLLOUT_HEALTH]);
+    rollout_keep_worse_gate_result(&worst, leader->gates[ROLLOUT_HEALTH]);
     buf_open(&b, arena->alloc);
     jsonw_object(&w);
     jsonw_put_number_if_set(&w, "wave", (int64_t)s->n_waves);
@@ -141,10 +142,10 @@ struct span rollout_build_region_report(const struct rollout *shared,
     jsonw_put_number_if_set(&w, "others_then", s->others);
     if (s->n_waves < r->plan.n_waves)
         jsonw_put_number_if_set(&w, "next_goal",
-                                rollout_select_next_wave_clients(&r->plan, s, f->census));
+                                rollout_select_next_wave_clients(&r->plan, s, inputs->census));
     if (s->selection.limited >> s->n_waves & 1) {
         rollout_encode_client_selection(&w, &s->selection);
-        jsonw_put_number_if_set(&w, "next_canary", find_canary(s, f->census));
+        jsonw_put_number_if_set(&w, "next_canary", find_canary(s, inputs->census));
     }
     jsonw_put_text_if_set(&w, "verdict", span_text(rollout_verdict_name(worst.verdict)));
     jsonw_put_text_if_set(&w, "why", span_text(worst.why));
@@ -155,12 +156,12 @@ struct span rollout_build_region_report(const struct rollout *shared,
 }
 
 struct rollout_gate_result rollout_evaluate_region_reports(const struct rollout *r,
-                                                           const struct rollout_inputs *f,
+                                                           const struct rollout_inputs *inputs,
                                                            int64_t local_failures)
 {
     struct rollout_gate_result all = { .verdict = ROLLOUT_GOOD };
-    for (size_t i = 0; i < f->n_regions; i++) {
-        const struct rollout_region_report *seen = &f->regions[i];
+    for (size_t i = 0; i < inputs->n_regions; i++) {
+        const struct rollout_region_report *seen = &inputs->regions[i];
         struct span name = seen->tally.name;
         local_failures += seen->tally.failed;
         if (seen->silent)

@@ -12,17 +12,17 @@ struct registration {
     const struct kv_version *record; /* the current version in the store */
 };
 
-void rollout_service_index_clear(struct rollout_service_index *g)
+void rollout_service_index_clear(struct rollout_service_index *index)
 {
-    struct alloc *alloc = g->records.alloc;
-    for (size_t i = 0; i < g->records.cap; i++)
-        for (struct registration *r = g->records.slots[i].value, *next; r; r = next) {
+    struct alloc *alloc = index->records.alloc;
+    for (size_t i = 0; i < index->records.cap; i++)
+        for (struct registration *r = index->records.slots[i].value, *next; r; r = next) {
             next = r->next;
             mem_free(alloc, r, sizeof(*r));
         }
-    map_close(&g->records);
-    map_open(&g->records, alloc);
-    g->built = false;
+    map_close(&index->records);
+    map_open(&index->records, alloc);
+    index->built = false;
 }
 
 /* Adds a registry record to the index. It replaces an earlier record only if the same user wrote
@@ -75,15 +75,15 @@ static void index_record(struct rollout_service_index *g, const struct kv *kv,
     arena_close(&scratch);
 }
 
-void rollout_service_index_update(struct rollout_service_index *g, const struct kv *kv,
+void rollout_service_index_update(struct rollout_service_index *index, const struct kv *kv,
                                   const struct kv_change *c)
 {
     if (!span_starts(kv_key(c->now), keys_prefix(KEYS_SERVICE)))
         return;
     if (c->replaced)
-        index_record(g, kv, c->replaced, false);
+        index_record(index, kv, c->replaced, false);
     if (!c->now->tombstone)
-        index_record(g, kv, c->now, true);
+        index_record(index, kv, c->now, true);
 }
 
 static void build_index(struct rollout_service_index *g, const struct kv *kv)
@@ -100,12 +100,12 @@ static void build_index(struct rollout_service_index *g, const struct kv *kv)
     arena_close(&scratch);
 }
 
-const struct kv_version *rollout_find_client_in_registry(struct rollout_index *x,
+const struct kv_version *rollout_find_client_in_registry(struct rollout_index *index,
                                                          const struct kv *kv, struct span client,
                                                          struct span instance,
                                                          const struct rollout_registrants *trusted)
 {
-    struct rollout_service_index *g = rollout_get_service_index(x);
+    struct rollout_service_index *g = rollout_get_service_index(index);
     if (!g->built)
         build_index(g, kv);
     const struct registration *r = map_get(&g->records, hash_of(client, instance));
@@ -120,13 +120,13 @@ const struct kv_version *rollout_find_client_in_registry(struct rollout_index *x
     return other;
 }
 
-struct span rollout_labels_from_registry(struct rollout_index *x, const struct kv *kv,
+struct span rollout_labels_from_registry(struct rollout_index *index, const struct kv *kv,
                                          struct span labels,
                                          const struct rollout_registrants *trusted,
                                          struct arena *arena)
 {
     const struct kv_version *v =
-        rollout_find_client_in_registry(x, kv, rollout_get_label(labels, SPAN("client")),
+        rollout_find_client_in_registry(index, kv, rollout_get_label(labels, SPAN("client")),
                                         rollout_get_label(labels, SPAN("instance")), trusted);
     const struct jdoc *record = v ? rollout_parse_json_object(kv_value(v), arena) : NULL;
     if (!record)

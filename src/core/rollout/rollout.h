@@ -163,7 +163,7 @@ bool rollout_wave_targets_all_clients(const struct rollout_wave *w);
 /* Returns a description of the wave, such as "zone b". */
 const char *rollout_wave_name(const struct rollout_wave *w, struct arena *arena);
 /* True if the plan changes any flag (if is_flag is true) or any config (if it is false). */
-bool rollout_plan_has_change_of_kind(const struct rollout_plan *p, bool is_flag);
+bool rollout_plan_changes_any_flag_or_config(const struct rollout_plan *p, bool is_flag);
 /* Returns the number of approvals that each wave needs. */
 int64_t rollout_approvals_needed(const struct rollout_plan *p);
 /* Returns the checksum of a version's type and value, or 0 for NULL. */
@@ -340,7 +340,8 @@ struct rollout_client_bucket rollout_compute_client_bucket(const struct rollout_
  * does. */
 size_t rollout_first_wave_for_client(const struct rollout_state *s,
                                      struct rollout_client_bucket bucket);
-bool rollout_current_wave_is_for_flags(const struct rollout_plan *p, const struct rollout_state *s);
+bool rollout_current_wave_targets_flag_users(const struct rollout_plan *p,
+                                             const struct rollout_state *s);
 
 struct rollout_view {
     const struct rollout_set *set;
@@ -393,38 +394,40 @@ struct rollout_version_info {
 struct rollout_version_info rollout_get_served_version_info(const struct rollout_view *v,
                                                             const struct kv_version *served);
 /* Extracts the environment and name from the key of a config or flag, or from its staged key. */
-void rollout_split_key(struct span key, struct span *environment, struct span *name);
+void rollout_parse_key_environment_and_name(struct span key, struct span *environment,
+                                            struct span *name);
 
 /* Builds one flag definition that gives the new definition to the users in the started waves and
  * the old one to all others. Returns an error message, or NULL. */
-const char *rollout_build_split_flag(const struct rollout_plan *p, const struct rollout_state *s,
-                                     struct span old_flag, struct span new_flag,
-                                     struct arena *arena, struct span *out);
+const char *rollout_blend_old_and_new_flag_by_wave(const struct rollout_plan *p,
+                                                   const struct rollout_state *s,
+                                                   struct span old_flag, struct span new_flag,
+                                                   struct arena *arena, struct span *out);
 
 /* ---- the index: the set of active rollouts, updated on every change ---- */
 
 struct rollout_index;
 struct rollout_index *rollout_index_open(struct alloc *alloc);
-void rollout_index_close(struct rollout_index *x);
+void rollout_index_close(struct rollout_index *index);
 /* Rebuilds the index from this store. kv is NULL while there is no store. */
-void rollout_index_reset(struct rollout_index *x, const struct kv *kv, struct span region);
-void rollout_index_apply_changes(struct rollout_index *x, const struct kv *kv, struct span region,
-                                 const struct kv_change *changes, size_t n);
+void rollout_index_reset(struct rollout_index *index, const struct kv *kv, struct span region);
+void rollout_index_apply_changes(struct rollout_index *index, const struct kv *kv,
+                                 struct span region, const struct kv_change *changes, size_t n);
 /* Returns the active rollouts. Valid until the next change. */
-const struct rollout_set *rollout_active_set(const struct rollout_index *x);
+const struct rollout_set *rollout_active_set(const struct rollout_index *index);
 /* Returns the rollouts that were active before the last rollout_index_apply_changes. The pointer
  * equals that of rollout_active_set if they did not change. */
-const struct rollout_set *rollout_previous_active_set(const struct rollout_index *x);
+const struct rollout_set *rollout_previous_active_set(const struct rollout_index *index);
 /* Returns the revision since which the set of active rollouts has not changed. */
-int64_t rollout_active_set_mod_revision(const struct rollout_index *x);
+int64_t rollout_active_set_mod_revision(const struct rollout_index *index);
 /* Returns the rollouts that were active at a revision. The set is empty for a compacted
  * revision. */
-const struct rollout_set *rollout_load_set_at_revision(const struct rollout_index *x,
+const struct rollout_set *rollout_load_set_at_revision(const struct rollout_index *index,
                                                        const struct kv *kv, int64_t revision,
                                                        struct arena *arena);
 /* Returns synthetic change events, without values, for the flags whose served definition was
  * switched by the last change. */
-size_t rollout_build_flag_change_events(const struct rollout_index *x, const struct kv *kv,
+size_t rollout_build_flag_change_events(const struct rollout_index *index, const struct kv *kv,
                                         struct arena *arena, struct kv_change **out);
 /* The users whose service registrations can belong to a client. */
 struct rollout_registrants {
@@ -435,13 +438,13 @@ struct rollout_registrants {
 };
 /* Returns the service registry record that names this client and instance, or NULL. Only records
  * written by a trusted user, or while authentication was off, are considered. */
-const struct kv_version *rollout_find_client_in_registry(struct rollout_index *x,
+const struct kv_version *rollout_find_client_in_registry(struct rollout_index *index,
                                                          const struct kv *kv, struct span client,
                                                          struct span instance,
                                                          const struct rollout_registrants *trusted);
 /* Returns extra labels for a client, taken from the zone and metadata of its service registration.
  * Names already in `labels` are skipped. The result has the form "; name=value; ...". */
-struct span rollout_labels_from_registry(struct rollout_index *x, const struct kv *kv,
+struct span rollout_labels_from_registry(struct rollout_index *index, const struct kv *kv,
                                          struct span labels,
                                          const struct rollout_registrants *trusted,
                                          struct arena *arena);
@@ -520,7 +523,7 @@ bool rollout_decode_and_add_clients(struct rollout_census *c, struct span bytes,
                                     struct arena *arena);
 /* Orders the clients by bucket and process, and drops outdated records of a process. */
 void rollout_sort_and_dedup_clients(struct rollout_census *c, struct arena *arena);
-struct span rollout_zone_label(const struct rollout_plan *p);
+struct span rollout_plan_zone_label_name(const struct rollout_plan *p);
 
 struct rollout_counts {
     /* Numbers of client groups (clients that switch together). `units` is the total, and `in`
@@ -596,11 +599,11 @@ __attribute__((format(printf, 2, 3))) struct rollout_gate_result
 rollout_make_gate_result(enum rollout_verdict verdict, const char *format, ...);
 
 /* True if the Prometheus query uses the host list variables $in or $out. */
-bool rollout_promql_uses_host_vars(struct span query);
+bool rollout_promql_uses_host_list_variables(struct span query);
 /* Appends the Prometheus query, with $in replaced by a regex of the hosts that have the new values
  * and $out by a regex of the other hosts. Returns false if either list is empty. */
-bool rollout_promql_expand_host_vars(struct span query, const struct rollout_census *c,
-                                     struct buf *out);
+bool rollout_promql_expand_host_list_variables(struct span query, const struct rollout_census *c,
+                                               struct buf *out);
 /* Evaluates a response from Prometheus or from a hook. */
 struct rollout_gate_result rollout_gate_parse_response(const struct rollout_gate *g, int status,
                                                        struct span body, struct arena *arena);
@@ -639,8 +642,8 @@ struct rollout_inputs {
 
 /* Evaluates the gates and computes the rollout's next state. Returns true if *next must be written.
  * If its phase is ROLLOUT_DONE, the new values must be written in the same transaction. */
-bool rollout_compute_next_state(const struct rollout *r, struct rollout_leader_state *m,
-                                const struct rollout_inputs *f, struct arena *arena,
+bool rollout_compute_next_state(const struct rollout *r, struct rollout_leader_state *leader,
+                                const struct rollout_inputs *inputs, struct arena *arena,
                                 struct rollout_state *next);
 /* Puts the rollout on hold because of the given gate and reason. Returns false if it is already on
  * hold for that gate and the stored reason needs no update yet. */
@@ -648,13 +651,13 @@ bool rollout_put_on_hold_for_gate(struct rollout_state *s, const char *gate, str
                                   int64_t wall_ms);
 /* rollout_gate_poll_is_due returns true if a query or hook gate should be polled now, and
  * rollout_gate_record_result records the result. */
-bool rollout_gate_poll_is_due(const struct rollout *r, const struct rollout_leader_state *m,
+bool rollout_gate_poll_is_due(const struct rollout *r, const struct rollout_leader_state *leader,
                               size_t gate, int64_t now_ms, int64_t interval_ms);
-void rollout_gate_record_result(const struct rollout *r, struct rollout_leader_state *m,
+void rollout_gate_record_result(const struct rollout *r, struct rollout_leader_state *leader,
                                 size_t gate, int64_t queried_ms, struct rollout_gate_result result);
 /* Returns a status report for operators: {"bake_left_ms", "gates": [{"verdict", "why"}]}. */
 struct span rollout_format_gate_status(const struct rollout *r,
-                                       const struct rollout_leader_state *m, int64_t now_ms,
+                                       const struct rollout_leader_state *leader, int64_t now_ms,
                                        struct arena *arena);
 
 enum rollout_verb { ROLLOUT_PAUSE, ROLLOUT_RESUME, ROLLOUT_APPROVE, ROLLOUT_NEXT, ROLLOUT_ABORT };
@@ -693,5 +696,5 @@ struct rollout_region_report rollout_region_report_load(const struct kv *kv, str
  * rollout. Returns the report to write, or an empty span if there is none. */
 struct span rollout_build_region_report(const struct rollout *r,
                                         const struct rollout_region_report *last_local_report,
-                                        struct rollout_leader_state *m,
-                                        const struct rollout_inputs *f, struct arena *arena);
+                                        struct rollout_leader_state *leader,
+                                        const struct rollout_inputs *inputs, struct arena *arena);

@@ -30,7 +30,7 @@ bool rollout_time_window_is_valid(struct span hours);
  * "where" filter gives for that label. */
 bool rollout_label_matches(const struct jdoc *want, struct span value);
 /* Returns the wave's share of users or hash buckets, out of ROLLOUT_SHARE_SCALE. */
-int64_t rollout_wave_fraction(const struct rollout_wave *w);
+int64_t rollout_wave_share_of_users(const struct rollout_wave *w);
 
 /* ---- census.c ---- */
 
@@ -40,14 +40,15 @@ struct rollout_client_group {
     struct rollout_client_bucket place;
     bool in, speaks, subscribes;
 };
-bool rollout_client_is_participant(const struct rollout_client *c);
+bool rollout_client_is_in_group_and_not_gone(const struct rollout_client *c);
 /* Stores the next client group of `c` in *out. *cursor starts at 0. Returns false at
  * the end. */
 bool rollout_next_client_group(const struct rollout_state *s, const struct rollout_census *c,
                                size_t *cursor, struct rollout_client_group *out);
 
 /* Stores in s the numbers of subscribing client groups with and without the new values. */
-void rollout_store_client_group_counts(struct rollout_state *s, const struct rollout_counts *k);
+void rollout_store_client_group_counts(struct rollout_state *s,
+                                       const struct rollout_counts *counts);
 
 /* ---- roster.c ---- */
 
@@ -56,20 +57,21 @@ void rollout_store_client_group_counts(struct rollout_state *s, const struct rol
 struct rollout_tracked_processes rollout_decode_tracked_processes(const struct jdoc *parent,
                                                                   struct arena *arena);
 void rollout_encode_tracked_processes(struct jsonw *w, const struct rollout_tracked_processes *r,
-                                      bool ended);
+                                      bool omit_stable_processes);
 /* Updates the tracked processes (s->roster) from the current list of clients. elapsed_ms is the
  * time since the previous list was collected. Returns true if the roster changed. */
 bool rollout_update_tracked_processes(const struct rollout_plan *plan, struct rollout_state *s,
-                                      const struct rollout_inputs *f, int64_t elapsed_ms,
+                                      const struct rollout_inputs *inputs, int64_t elapsed_ms,
                                       struct arena *arena);
 /* Starts tracking the processes that have the new values. Call it after clients were added to the
  * wave. */
-void rollout_start_tracking_wave_clients(struct rollout_state *s, const struct rollout_inputs *f,
-                                         struct arena *arena);
+void rollout_start_tracking_wave_clients(struct rollout_state *s,
+                                         const struct rollout_inputs *inputs, struct arena *arena);
 /* Fills in the counts that come from the tracked processes. Returns the number of client groups in
  * which a process has disappeared without a clean shutdown. */
 int64_t rollout_count_tracked_processes(const struct rollout_tracked_processes *r,
-                                        const struct rollout_census *c, struct rollout_counts *k);
+                                        const struct rollout_census *c,
+                                        struct rollout_counts *counts);
 
 /* ---- selection.c ---- */
 
@@ -90,8 +92,9 @@ int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct ro
 /* Returns the hash value at which the current wave must pause for observation, or ROLLOUT_BOUND_ALL
  * for no pause. This keeps an environment from skipping a wave. For example, if it had no clients
  * during the 10% wave, the 50% wave pauses once 10% of its clients have the new values. */
-int64_t rollout_next_pause_bucket(const struct rollout_plan *p, const struct rollout_state *s,
-                                  const struct rollout_census *c);
+int64_t rollout_find_bucket_to_pause_wave_at(const struct rollout_plan *p,
+                                             const struct rollout_state *s,
+                                             const struct rollout_census *c);
 /* Returns how far the current wave's hash bound can rise without restarting too many instances of
  * one application at once. */
 int64_t rollout_max_bucket_within_restart_limit(const struct rollout_plan *p,
@@ -102,8 +105,9 @@ int64_t rollout_max_bucket_within_restart_limit(const struct rollout_plan *p,
 /* ---- gates.c ---- */
 
 /* Evaluates the gates that need no remote call: clients, health and approvals. */
-void rollout_evaluate_local_gates(const struct rollout *r, struct rollout_leader_state *m,
-                                  const struct rollout_inputs *f, const struct rollout_counts *k);
+void rollout_evaluate_local_gates(const struct rollout *r, struct rollout_leader_state *leader,
+                                  const struct rollout_inputs *inputs,
+                                  const struct rollout_counts *counts);
 
 /* Returns the time since the previous call, or 0 on the first. */
 static inline int64_t rollout_census_interval_ms(struct rollout_leader_state *m, int64_t now_ms)
@@ -122,13 +126,13 @@ static inline int64_t rollout_current_wave_bound(const struct rollout_state *s)
 /* Copies the stop flag and the client counts from this region's own report into the rollout. */
 void rollout_apply_local_region_report(struct rollout *r,
                                        const struct rollout_region_report *local_report);
-/* Replaces *a with the candidate if the candidate's verdict is worse. */
-void rollout_keep_worse_gate_result(struct rollout_gate_result *a,
+/* Replaces *worst with the candidate if the candidate's verdict is worse. */
+void rollout_keep_worse_gate_result(struct rollout_gate_result *worst,
                                     struct rollout_gate_result candidate);
 /* Combines the other regions' reports into one verdict. `local_failures` is the number of client
  * groups in this region that report errors. */
 struct rollout_gate_result rollout_evaluate_region_reports(const struct rollout *r,
-                                                           const struct rollout_inputs *f,
+                                                           const struct rollout_inputs *inputs,
                                                            int64_t local_failures);
 
 /* ---- registry.c: service records indexed by client and instance ---- */
@@ -140,7 +144,7 @@ struct rollout_service_index {
     bool built; /* the index is built on first use */
 };
 /* Frees the index. It is built again on its next use. */
-void rollout_service_index_clear(struct rollout_service_index *g);
-void rollout_service_index_update(struct rollout_service_index *g, const struct kv *kv,
+void rollout_service_index_clear(struct rollout_service_index *index);
+void rollout_service_index_update(struct rollout_service_index *index, const struct kv *kv,
                                   const struct kv_change *c);
-struct rollout_service_index *rollout_get_service_index(struct rollout_index *x);
+struct rollout_service_index *rollout_get_service_index(struct rollout_index *index);

@@ -299,7 +299,7 @@ TEST(rollout_hosts_stay_inside_the_string_of_a_query)
     census.clients[0].host = SPAN("a.b\"}\\|\xc3\xa4");
     census.clients[0].flags |= ROLLOUT_DELIVERED;
     buf_open(&b, &heap);
-    bool filled = rollout_promql_expand_host_vars(SPAN("$in $index $out"), &census, &b);
+    bool filled = rollout_promql_expand_host_list_variables(SPAN("$in $index $out"), &census, &b);
     struct span query = arena_take(&arena, &b);
     EXPECT(filled && span_starts(query, SPAN("(a[.]b.....) $index (h")));
     for (size_t i = 0; i < query.len; i++)
@@ -347,7 +347,8 @@ TEST(rollout_a_mixed_flag_is_one_side_for_each_user)
                     mix;
         setup("\"waves\":[{\"percent\":50,\"flags\":true},{\"flags\":true}]", 0);
         step(1);
-        EXPECT(!rollout_build_split_flag(&r.plan, &r.state, sides[0], sides[1], &arena, &mix));
+        EXPECT(!rollout_blend_old_and_new_flag_by_wave(&r.plan, &r.state, sides[0], sides[1],
+                                                       &arena, &mix));
         for (int user = 0; user < 16; user++) {
             bool in = flag_murmur3(arena_format_span(&arena, "su%d", user), 0) < 1U << 31;
             EXPECT(span_equal(variant_of(mix, user), variant_of(sides[in], user)));

@@ -61,7 +61,7 @@ struct rollout_tracked_processes rollout_decode_tracked_processes(const struct j
 }
 
 void rollout_encode_tracked_processes(struct jsonw *w, const struct rollout_tracked_processes *r,
-                                      bool ended)
+                                      bool omit_stable_processes)
 {
     if (!r->grown_ms)
         return;
@@ -79,7 +79,7 @@ void rollout_encode_tracked_processes(struct jsonw *w, const struct rollout_trac
         const struct rollout_process *p = &r->items[i];
         const int64_t v[NUMBERS] = { p->bucket, p->id,          p->flags,        p->restarts,
                                      p->streak, p->disconnects, p->restarted_ms, p->left_ms };
-        if (ended && !p->restarts && !p->disconnects)
+        if (omit_stable_processes && !p->restarts && !p->disconnects)
             continue;
         jsonw_array(w);
         for (size_t k = 0; k < NUMBERS; k++)
@@ -271,7 +271,7 @@ static void merge_with_successor(struct update *u, size_t at)
 
 static bool is_tracked(const struct update *u, const struct rollout_client *c)
 {
-    return rollout_client_is_participant(c) && !(c->flags & ROLLOUT_POLLS) &&
+    return rollout_client_is_in_group_and_not_gone(c) && !(c->flags & ROLLOUT_POLLS) &&
            rollout_first_wave_for_client(u->state, c->place);
 }
 
@@ -330,33 +330,33 @@ static bool has_left_for_good(const struct rollout_process *p, const struct roll
 }
 
 bool rollout_update_tracked_processes(const struct rollout_plan *plan, struct rollout_state *s,
-                                      const struct rollout_inputs *f, int64_t elapsed_ms,
+                                      const struct rollout_inputs *inputs, int64_t elapsed_ms,
                                       struct arena *arena)
 {
     if (!s->roster.grown_ms)
         return false;
-    if (!span_equal(s->roster.region, f->region)) { /* the home region has changed */
+    if (!span_equal(s->roster.region, inputs->region)) { /* the home region has changed */
         s->roster = (struct rollout_tracked_processes){ .n = 0 };
         return true;
     }
-    struct update u = begin_update(s, f, arena);
+    struct update u = begin_update(s, inputs, arena);
     size_t absent = 0;
     for (size_t i = u.roster->n; i-- > 0;) {
         struct rollout_process *p = &u.items[i], before = *p;
-        struct sighting seen = find_in_census(f->census, p);
+        struct sighting seen = find_in_census(inputs->census, p);
         if (seen.connected)
             on_connected(&u, p, seen.connected);
         else if (seen.gone)
             on_gone(&u, p, seen.gone, elapsed_ms);
         absent += !seen.connected;
         u.changed = u.changed || p->flags != before.flags || p->left_ms != before.left_ms;
-        if (has_left_for_good(p, plan, f->wall_ms))
+        if (has_left_for_good(p, plan, inputs->wall_ms))
             remove_at(&u, i);
         else if (p->flags & ROLLOUT_WAS_DISCONNECTED)
             merge_with_successor(&u, i);
     }
-    for (size_t i = 0; i < f->census->n; i++) {
-        const struct rollout_client *c = &f->census->clients[i];
+    for (size_t i = 0; i < inputs->census->n; i++) {
+        const struct rollout_client *c = &inputs->census->clients[i];
         if (is_tracked(&u, c) && !rollout_find_tracked_process(u.roster, c))
             on_unknown(&u, c, absent > 0);
     }
@@ -366,23 +366,23 @@ bool rollout_update_tracked_processes(const struct rollout_plan *plan, struct ro
 /* Updates the list of tracked client processes (the roster) after a wave has gained clients.
  * Processes that disappeared earlier are forgotten, because the gates have since passed or were
  * skipped. If the list cannot hold all processes, those of the newest wave have priority. */
-void rollout_start_tracking_wave_clients(struct rollout_state *s, const struct rollout_inputs *f,
-                                         struct arena *arena)
+void rollout_start_tracking_wave_clients(struct rollout_state *s,
+                                         const struct rollout_inputs *inputs, struct arena *arena)
 {
-    struct update u = begin_update(s, f, arena);
+    struct update u = begin_update(s, inputs, arena);
     for (size_t i = u.roster->n; i-- > 0;) {
         struct rollout_process *p = &u.items[i];
         bool clean = !p->restarts && !p->disconnects;
         p->flags &= ~(uint32_t)ROLLOUT_JOINED_LATER;
-        if (find_in_census(f->census, p).connected ? clean : !p->left_ms)
+        if (find_in_census(inputs->census, p).connected ? clean : !p->left_ms)
             remove_at(&u, i);
     }
-    u.roster->region = f->region;
-    u.roster->grown_ms = f->wall_ms;
+    u.roster->region = inputs->region;
+    u.roster->grown_ms = inputs->wall_ms;
     u.roster->partial = u.roster->vacated = false;
     for (int older = 0; older < 2; older++)
-        for (size_t i = 0; i < f->census->n; i++) {
-            const struct rollout_client *c = &f->census->clients[i];
+        for (size_t i = 0; i < inputs->census->n; i++) {
+            const struct rollout_client *c = &inputs->census->clients[i];
             if (is_tracked(&u, c) && !rollout_find_tracked_process(u.roster, c) &&
                 (older || rollout_first_wave_for_client(s, c->place) == s->n_waves))
                 add(&u, c, 0);
@@ -416,18 +416,19 @@ static bool is_expected_to_stay(const struct rollout_process *p)
 }
 
 int64_t rollout_count_tracked_processes(const struct rollout_tracked_processes *r,
-                                        const struct rollout_census *c, struct rollout_counts *k)
+                                        const struct rollout_census *c,
+                                        struct rollout_counts *counts)
 {
     int64_t lost = 0;
     for (size_t i = 0; i < r->n; i++) {
         const struct rollout_process *p = &r->items[i];
         struct sighting s = find_in_census(c, p);
         if (p->streak >= ROLLOUT_CRASH_LOOP_RESTARTS)
-            count_unit_once(&k->looping, &k->a_looping, p);
+            count_unit_once(&counts->looping, &counts->a_looping, p);
         else if (!s.connected && is_expected_to_stay(p))
-            count_unit_once(&lost, &k->a_lost, p);
+            count_unit_once(&lost, &counts->a_lost, p);
         else if (s.connected && lacks_registration(p, s.connected))
-            count_unit_once(&k->unregistered, &k->a_unregistered, p);
+            count_unit_once(&counts->unregistered, &counts->a_unregistered, p);
     }
     return lost;
 }

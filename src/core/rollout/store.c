@@ -162,7 +162,7 @@ bool rollout_key_may_affect_active_rollouts(const struct rollout_set *s, struct 
 static struct span key_scope(const struct rollout_change *c)
 {
     struct span environment, name;
-    rollout_split_key(c->key, &environment, &name);
+    rollout_parse_key_environment_and_name(c->key, &environment, &name);
     struct span first = span_cut(&name, '/');
     return span_of(environment.data, (size_t)(first.data - environment.data) + first.len);
 }
@@ -220,13 +220,13 @@ struct rollout_index *rollout_index_open(struct alloc *alloc)
     return x;
 }
 
-void rollout_index_close(struct rollout_index *x)
+void rollout_index_close(struct rollout_index *index)
 {
-    arena_close(&x->arenas[0]);
-    arena_close(&x->arenas[1]);
-    rollout_service_index_clear(&x->registry);
-    map_close(&x->registry.records);
-    mem_free(x->alloc, x, sizeof(*x));
+    arena_close(&index->arenas[0]);
+    arena_close(&index->arenas[1]);
+    rollout_service_index_clear(&index->registry);
+    map_close(&index->registry.records);
+    mem_free(index->alloc, index, sizeof(*index));
 }
 
 /* Returns the revision at which a rollout or a local flag override last ended, or 0 if none has.
@@ -242,75 +242,79 @@ static int64_t last_end(const struct kv *kv, struct arena *arena)
     return last;
 }
 
-void rollout_index_reset(struct rollout_index *x, const struct kv *kv, struct span region)
+void rollout_index_reset(struct rollout_index *index, const struct kv *kv, struct span region)
 {
-    reload(x, kv, region);
-    x->before = x->now;
-    bool active = x->now->n || x->now->n_overrides;
-    x->since = !kv ? 0 : active ? kv_revision(kv) : last_end(kv, &x->arenas[x->current_arena]);
-    rollout_service_index_clear(&x->registry);
+    reload(index, kv, region);
+    index->before = index->now;
+    bool active = index->now->n || index->now->n_overrides;
+    index->since = !kv      ? 0
+                   : active ? kv_revision(kv)
+                            : last_end(kv, &index->arenas[index->current_arena]);
+    rollout_service_index_clear(&index->registry);
 }
 
-void rollout_index_apply_changes(struct rollout_index *x, const struct kv *kv, struct span region,
-                                 const struct kv_change *changes, size_t n)
+void rollout_index_apply_changes(struct rollout_index *index, const struct kv *kv,
+                                 struct span region, const struct kv_change *changes, size_t n)
 {
     bool touched = false;
-    x->before = x->now;
+    index->before = index->now;
     for (size_t i = 0; i < n; i++) {
-        touched = touched || rollout_key_may_affect_active_rollouts(x->now, kv_key(changes[i].now));
-        if (x->registry.built)
-            rollout_service_index_update(&x->registry, kv, &changes[i]);
+        touched =
+            touched || rollout_key_may_affect_active_rollouts(index->now, kv_key(changes[i].now));
+        if (index->registry.built)
+            rollout_service_index_update(&index->registry, kv, &changes[i]);
     }
     if (touched) {
-        reload(x, kv, region);
-        x->since = kv_revision(kv);
+        reload(index, kv, region);
+        index->since = kv_revision(kv);
     }
 }
 
-const struct rollout_set *rollout_active_set(const struct rollout_index *x)
+const struct rollout_set *rollout_active_set(const struct rollout_index *index)
 {
-    return x->now;
+    return index->now;
 }
 
-const struct rollout_set *rollout_previous_active_set(const struct rollout_index *x)
+const struct rollout_set *rollout_previous_active_set(const struct rollout_index *index)
 {
-    return x->before;
+    return index->before;
 }
 
-int64_t rollout_active_set_mod_revision(const struct rollout_index *x)
+int64_t rollout_active_set_mod_revision(const struct rollout_index *index)
 {
-    return x->since;
+    return index->since;
 }
 
-struct rollout_service_index *rollout_get_service_index(struct rollout_index *x)
+struct rollout_service_index *rollout_get_service_index(struct rollout_index *index)
 {
-    return &x->registry;
+    return &index->registry;
 }
 
-const struct rollout_set *rollout_load_set_at_revision(const struct rollout_index *x,
+const struct rollout_set *rollout_load_set_at_revision(const struct rollout_index *index,
                                                        const struct kv *kv, int64_t revision,
                                                        struct arena *arena)
 {
-    if (!revision || (revision >= x->since && revision >= kv_compact_revision(kv)))
-        return x->now;
-    return set_load(kv, revision, x->now->region, arena);
+    if (!revision || (revision >= index->since && revision >= kv_compact_revision(kv)))
+        return index->now;
+    return set_load(kv, revision, index->now->region, arena);
 }
 
-size_t rollout_build_flag_change_events(const struct rollout_index *x, const struct kv *kv,
+size_t rollout_build_flag_change_events(const struct rollout_index *index, const struct kv *kv,
                                         struct arena *arena, struct kv_change **out)
 {
     int64_t revision = kv_revision(kv);
-    size_t n = 0, total = x->before->n + x->now->n;
+    size_t n = 0, total = index->before->n + index->now->n;
     *out = NULL;
-    if (x->before == x->now)
+    if (index->before == index->now)
         return 0;
-    struct rollout_view before = rollout_make_client_view(x->before, kv, revision - 1, SPAN_NONE);
-    struct rollout_view now = rollout_make_client_view(x->now, kv, revision, SPAN_NONE);
+    struct rollout_view before =
+        rollout_make_client_view(index->before, kv, revision - 1, SPAN_NONE);
+    struct rollout_view now = rollout_make_client_view(index->now, kv, revision, SPAN_NONE);
     *out = ARENA_ARRAY(arena, struct kv_change, total * ROLLOUT_CHANGES_MAX + 1);
     for (size_t i = 0; i < total; i++) {
         const struct rollout *r =
-            i < x->now->n ? x->now->items[i] : x->before->items[i - x->now->n];
-        if (i >= x->now->n && rollout_set_find(x->now, r->id))
+            i < index->now->n ? index->now->items[i] : index->before->items[i - index->now->n];
+        if (i >= index->now->n && rollout_set_find(index->now, r->id))
             continue;
         for (size_t k = 0; k < r->plan.n_changes; k++) {
             struct span key = r->plan.changes[k].key;

@@ -72,7 +72,8 @@ size_t rollout_first_wave_for_client(const struct rollout_state *s,
     return 0;
 }
 
-bool rollout_current_wave_is_for_flags(const struct rollout_plan *p, const struct rollout_state *s)
+bool rollout_current_wave_targets_flag_users(const struct rollout_plan *p,
+                                             const struct rollout_state *s)
 {
     return s->n_waves && p->waves[s->n_waves - 1].flags;
 }
@@ -222,7 +223,8 @@ struct rollout_version_info rollout_get_served_version_info(const struct rollout
     UNREACHABLE("this view has served it");
 }
 
-void rollout_split_key(struct span key, struct span *environment, struct span *name)
+void rollout_parse_key_environment_and_name(struct span key, struct span *environment,
+                                            struct span *name)
 {
     int64_t id;
     *name = path_of(key, &id);
@@ -236,7 +238,7 @@ void rollout_split_key(struct span key, struct span *environment, struct span *n
  * hashed, and matches only waves that have no percentage. */
 static void wave_rule(const struct rollout_plan *p, const struct rollout_wave *w, struct buf *out)
 {
-    long long share = rollout_wave_fraction(w);
+    long long share = rollout_wave_share_of_users(w);
     buf_text(out, "{\"and\":[true");
     for (uint32_t i = 0; w->where && i < w->where->n; i++) {
         const struct jdoc *want = &w->where->items[i];
@@ -256,9 +258,10 @@ static void wave_rule(const struct rollout_plan *p, const struct rollout_wave *w
     buf_text(out, "]}");
 }
 
-const char *rollout_build_split_flag(const struct rollout_plan *p, const struct rollout_state *s,
-                                     struct span old_flag, struct span new_flag,
-                                     struct arena *arena, struct span *out)
+const char *rollout_blend_old_and_new_flag_by_wave(const struct rollout_plan *p,
+                                                   const struct rollout_state *s,
+                                                   struct span old_flag, struct span new_flag,
+                                                   struct arena *arena, struct span *out)
 {
     struct buf rule, mix;
     *out = new_flag;

@@ -209,8 +209,9 @@ static int64_t bound_to_reach(const struct rollout_state *s, const struct rollou
     return ROLLOUT_BOUND_ALL;
 }
 
-int64_t rollout_next_pause_bucket(const struct rollout_plan *p, const struct rollout_state *s,
-                                  const struct rollout_census *c)
+int64_t rollout_find_bucket_to_pause_wave_at(const struct rollout_plan *p,
+                                             const struct rollout_state *s,
+                                             const struct rollout_census *c)
 {
     int64_t lowest = ROLLOUT_BOUND_ALL;
     for (struct rollout_census one = *c; next_environment(&one);)
@@ -239,7 +240,7 @@ struct application {
 static struct application *application_of(struct map *all, const struct rollout_client *x,
                                           struct arena *arena)
 {
-    if (!rollout_client_is_participant(x) || !(x->flags & ROLLOUT_RESTARTS))
+    if (!rollout_client_is_in_group_and_not_gone(x) || !(x->flags & ROLLOUT_RESTARTS))
         return NULL;
     uint64_t hash = hash_bytes(x->client, 0);
     if (!map_get(all, hash))
@@ -357,8 +358,8 @@ static const char *no_clients_message(const struct wave_builder *x, int64_t unna
 /* With several regions, the default waves go region by region, starting with the home region. */
 static void find_zones(struct wave_builder *x)
 {
-    x->label =
-        x->regions.n > 1 && !x->asked->n_waves ? SPAN("region") : rollout_zone_label(x->asked);
+    x->label = x->regions.n > 1 && !x->asked->n_waves ? SPAN("region")
+                                                      : rollout_plan_zone_label_name(x->asked);
     if (!span_is(x->label, "region")) {
         x->n_zones = rollout_count_client_groups_per_zone(&not_begun, x->census, x->zones,
                                                           ROLLOUT_WAVES_MAX);
@@ -419,7 +420,7 @@ static bool hosts_are_inseparable(const struct wave_builder *b,
     bool spans_hosts = false, equal = true, missing = true;
     for (size_t i = 0; i < n; i++) {
         const struct rollout_client *x = &clients[i];
-        if (!rollout_client_is_participant(x))
+        if (!rollout_client_is_in_group_and_not_gone(x))
             continue;
         if (!unit || x->place.bucket != unit->place.bucket) {
             equal = !unit;
@@ -468,7 +469,7 @@ static void replace_first_wave(struct wave_builder *x, int64_t next_share)
 {
     if (!x->asked->guarded || !x->asked->n_waves)
         return;
-    int64_t share = rollout_wave_fraction(x->asked->waves);
+    int64_t share = rollout_wave_share_of_users(x->asked->waves);
     if (share > ROLLOUT_SHARE_SCALE / 100)
         share = ROLLOUT_SHARE_SCALE / 100;
     if (share < next_share)
@@ -489,7 +490,7 @@ static const char *add_for_flags(struct wave_builder *x)
         if (rollout_wave_targets_all_clients(w) || w->each.len || (first && w->where))
             continue;
         if (i && x->n == first)
-            replace_first_wave(x, rollout_wave_fraction(w));
+            replace_first_wave(x, rollout_wave_share_of_users(w));
         add_wave(x, *w);
     }
     bool at_once = x->asked->n_waves && rollout_wave_targets_all_clients(x->asked->waves);
@@ -511,7 +512,7 @@ enum err rollout_expand_requested_waves(struct rollout_plan *p, const struct rol
     struct wave_builder x = {
         .asked = p, .census = c, .arena = arena, .regions = regions, .end = ROLLOUT_WAVES_MAX
     };
-    *why = rollout_plan_has_change_of_kind(p, false) ? add_for_configs(&x) : NULL;
+    *why = rollout_plan_changes_any_flag_or_config(p, false) ? add_for_configs(&x) : NULL;
     if (*why)
         return ERR_ROLLOUT_REACHES_NOBODY;
     if (p->guarded && (hosts_are_inseparable(&x, c->clients, c->n) ||
@@ -521,7 +522,7 @@ enum err rollout_expand_requested_waves(struct rollout_plan *p, const struct rol
             "on all clients, so all hosts would change at once";
         return ERR_GUARD_ROLLOUT;
     }
-    *why = rollout_plan_has_change_of_kind(p, true) ? add_for_flags(&x) : NULL;
+    *why = rollout_plan_changes_any_flag_or_config(p, true) ? add_for_flags(&x) : NULL;
     if (x.over)
         *why = "these come to more than 20 waves, with the last one for everybody";
     if (*why)

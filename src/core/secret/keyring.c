@@ -10,7 +10,7 @@
 
 /* Returns false for the credentials of Vault's auth methods. They are stored like transit keys, but
  * encrypt nothing. */
-bool keyring_is_transit_key(struct span key)
+bool store_key_holds_vault_transit_key(struct span key)
 {
     return span_starts(key, SPAN(SECRET_TRANSIT)) &&
            !span_starts(key, SPAN(SECRET_TRANSIT "~auth:"));
@@ -19,7 +19,7 @@ bool keyring_is_transit_key(struct span key)
 bool store_key_holds_keyring(struct span key)
 {
     return span_is(key, SECRET_SEAL) || span_starts(key, SPAN(SECRET_SEAL "/")) ||
-           span_starts(key, SPAN(SECRET_MESH)) || keyring_is_transit_key(key);
+           span_starts(key, SPAN(SECRET_MESH)) || store_key_holds_vault_transit_key(key);
 }
 
 /* The prefix ends with two slashes. That is unambiguous, because no key ring's name has an empty
@@ -33,7 +33,7 @@ struct span keyring_archive_key_prefix(const char *root, struct span ring_key, s
 /* An archive entry's name ends with two slashes and two 64-bit hashes in hex. */
 enum { ENTRY_SUFFIX_BYTES = 2 + 32 };
 
-bool keyring_is_transit_archive_entry(struct span key)
+bool store_key_holds_archived_transit_key(struct span key)
 {
     if (!span_starts(key, SPAN(KEYRING_KEPT)))
         return false;
@@ -43,9 +43,9 @@ bool keyring_is_transit_archive_entry(struct span key)
            span_starts(span_from(rest, rest.len - ENTRY_SUFFIX_BYTES), SPAN("//"));
 }
 
-struct span keyring_transit_key_of_archive_entry(struct span key, struct arena *arena)
+struct span keyring_archive_path_to_transit_key_path(struct span key, struct arena *arena)
 {
-    CHECK(keyring_is_transit_archive_entry(key));
+    CHECK(store_key_holds_archived_transit_key(key));
     struct span rest = span_from(key, strlen(KEYRING_KEPT));
     return ARENA_JOIN(arena, RESERVED, span_of(rest.data, rest.len - ENTRY_SUFFIX_BYTES));
 }
@@ -74,19 +74,20 @@ uint64_t keyring_key_fingerprint(const struct secret_key *k)
     return siphash(key, k->material, SPAN_NONE);
 }
 
-bool keyring_marker_lists(struct span marker, uint64_t fingerprint)
+bool keyring_deletion_record_has_fingerprint(struct span record, uint64_t fingerprint)
 {
     uint64_t listed;
-    while (span_u64(&marker, &listed))
+    while (span_u64(&record, &listed))
         if (listed == fingerprint)
             return true;
     return false;
 }
 
-bool keyring_marker_lists_any(struct span marker, const struct secret_keys *keys)
+bool keyring_deletion_record_has_any_key(struct span record, const struct secret_keys *keys)
 {
     for (size_t i = 0; i < keys->n; i++)
-        if (keyring_marker_lists(marker, keyring_key_fingerprint(&keys->items[i])))
+        if (keyring_deletion_record_has_fingerprint(record,
+                                                    keyring_key_fingerprint(&keys->items[i])))
             return true;
     return false;
 }

@@ -22,14 +22,14 @@
 /* True if the store key holds a key ring. */
 bool store_key_holds_keyring(struct span key);
 /* Like store_key_holds_keyring, but true only for a key of the transit engine. */
-bool keyring_is_transit_key(struct span key);
+bool store_key_holds_vault_transit_key(struct span key);
 /* Returns the key prefix for the saved encryption keys of the key ring stored at `ring_key`. `root`
  * is KEYRING_KEPT or KEYRING_NEW. */
 struct span keyring_archive_key_prefix(const char *root, struct span ring_key, struct arena *arena);
 /* True if the store key is an entry below KEYRING_KEPT with archived versions of a transit key. */
-bool keyring_is_transit_archive_entry(struct span key);
+bool store_key_holds_archived_transit_key(struct span key);
 /* Returns the store key of the transit key to which such an entry belongs. */
-struct span keyring_transit_key_of_archive_entry(struct span key, struct arena *arena);
+struct span keyring_archive_path_to_transit_key_path(struct span key, struct arena *arena);
 
 struct keyring_entry {
     /* The store key and value; both empty if there is nothing to archive. */
@@ -47,10 +47,10 @@ int64_t keyring_next_version(int64_t last, int64_t failover_epoch);
 /* Returns a fingerprint of one version of a transit key. It stays the same if the version is
  * re-encrypted with another root key. */
 uint64_t keyring_key_fingerprint(const struct secret_key *k);
-/* True if `marker`, the value of an entry below KEYRING_DELETED, lists the fingerprint. */
-bool keyring_marker_lists(struct span marker, uint64_t fingerprint);
-/* True if `marker` lists the fingerprint of at least one of `keys`. */
-bool keyring_marker_lists_any(struct span marker, const struct secret_keys *keys);
+/* True if `record`, the value of an entry below KEYRING_DELETED, lists the fingerprint. */
+bool keyring_deletion_record_has_fingerprint(struct span record, uint64_t fingerprint);
+/* True if `record` lists the fingerprint of at least one of `keys`. */
+bool keyring_deletion_record_has_any_key(struct span record, const struct secret_keys *keys);
 /* True if the transit key `before` has a version that `after`, which may be empty, lacks. */
 bool keyring_update_drops_versions(struct span before, struct span after, struct arena *arena);
 

@@ -42,11 +42,11 @@ static void add_scope(struct sink_query *q, enum keys_prefix_id kind, struct spa
     q->scopes[at] = scope;
 }
 
-void sink_query_add_environment(struct sink_query *q, struct span environment, bool flags,
+void sink_query_add_environment(struct sink_query *q, struct span environment, bool include_flags,
                                 struct arena *arena)
 {
     add_scope(q, KEYS_CONFIG, environment, arena);
-    if (flags)
+    if (include_flags)
         add_scope(q, KEYS_FLAG, environment, arena);
 }
 

@@ -36,7 +36,7 @@ struct sink_query {
 };
 
 /* Adds an environment's configs, and optionally its flags. An empty name means all environments. */
-void sink_query_add_environment(struct sink_query *q, struct span environment, bool flags,
+void sink_query_add_environment(struct sink_query *q, struct span environment, bool include_flags,
                                 struct arena *arena);
 /* Appends a page to out. Returns ERR_COMPACTED if the cursor is not in the stored history. */
 enum err sink_encode_change_feed_page(const struct kv *kv, const struct sink_query *q,
@@ -56,7 +56,7 @@ struct sink_status {
     bool unchecked; /* the sink does not check its target periodically */
     bool lost;      /* the sink has no position, or its position was compacted */
 };
-struct span sink_format_key(struct span name, const char *suffix, struct arena *arena);
+struct span sink_build_store_key(struct span sink_name, const char *suffix, struct arena *arena);
 /* Lists the first SINKS_MAX sinks by name, and returns their number. */
 size_t sink_list_statuses(const struct kv *kv, int64_t now_ms, struct arena *arena,
                           struct sink_status out[SINKS_MAX]);

@@ -7,9 +7,9 @@
 
 enum { LAG_LOOK_MAX = 1024 };
 
-struct span sink_format_key(struct span name, const char *suffix, struct arena *arena)
+struct span sink_build_store_key(struct span sink_name, const char *suffix, struct arena *arena)
 {
-    return span_text(arena_format(arena, FEED_SINKS "%s%s", arena_text(arena, name), suffix));
+    return span_text(arena_format(arena, FEED_SINKS "%s%s", arena_text(arena, sink_name), suffix));
 }
 
 /* Computes a sink's lag. Writes to the sinks' own status keys do not count, or an idle sink would
@@ -67,7 +67,7 @@ static bool read_status(const struct kv *kv, const struct kv_version *v, struct 
         return false;
     const struct jdoc *revision = jdoc_member(report, SPAN("revision"));
     const struct jdoc *state = jdoc_member(report, SPAN("state"));
-    const struct kv_version *runner = kv_get(kv, sink_format_key(name, FEED_RUNNER, arena), 0);
+    const struct kv_version *runner = kv_get(kv, sink_build_store_key(name, FEED_RUNNER, arena), 0);
     if (!jdoc_is(revision, JDOC_NUMBER) || !jdoc_is(state, JDOC_STRING))
         return false;
     *out = (struct sink_status){ .name = name,

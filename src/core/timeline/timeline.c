@@ -79,7 +79,7 @@ static struct span next_kind(struct span *list)
     return name;
 }
 
-bool timeline_kinds_valid(struct span kinds)
+bool timeline_change_kind_filter_is_valid(struct span kinds)
 {
     bool known = true;
     while (known && kinds.len) {
@@ -306,8 +306,8 @@ static bool is_reencryption(const struct kv *kv, const struct kv_version *write)
     return span_is(author, "server") || span_starts(author, SPAN("server for "));
 }
 
-bool timeline_write_added_secret_version(const struct kv *kv, const struct kv_version *write,
-                                         struct secret *record)
+bool timeline_did_write_add_secret_version(const struct kv *kv, const struct kv_version *write,
+                                           struct secret *record)
 {
     enum { COMMIT_MS_MAX = 5000 }; /* longest expected time from creating a version to its commit */
     const struct secret_version *newest =
@@ -333,7 +333,7 @@ static void add_secret(struct timeline *t, const struct kv *kv, const struct kv_
         const struct kv_version *v = w[i].version;
         bool read = read_secret(v, s);
         bool oldest = i + 1 == n;
-        bool edit = read && (oldest ? s->n && !timeline_write_added_secret_version(kv, v, s)
+        bool edit = read && (oldest ? s->n && !timeline_did_write_add_secret_version(kv, v, s)
                                     : read_secret(w[i + 1].version, before) &&
                                           before->current == s->current);
         if (edit && !oldest)
@@ -360,7 +360,7 @@ static bool name_rollout(const struct timeline_query *ask, const struct rollout 
             return false;
         if (found)
             continue;
-        rollout_split_key(r->plan.changes[i].key, &c->scope, &c->name);
+        rollout_parse_key_environment_and_name(r->plan.changes[i].key, &c->scope, &c->name);
         found = span_starts(c->name, ask->prefix) &&
                 (!ask->has_scope || span_equal(c->scope, ask->scope));
     }

@@ -53,7 +53,7 @@ struct timeline_query {
 };
 
 /* True if each name in the comma-separated list is a kind of change. */
-bool timeline_kinds_valid(struct span kinds);
+bool timeline_change_kind_filter_is_valid(struct span kinds);
 
 struct timeline;
 struct timeline *timeline_open(struct alloc *alloc, const struct timeline_query *query);
@@ -88,5 +88,5 @@ const char *timeline_action_name(const struct timeline_change *c); /* for exampl
 struct secret;
 /* Returns true if this write of a secret is known to have added its newest version. Use it when the
  * previous write is not available for comparison. Reads the write's record into *record. */
-bool timeline_write_added_secret_version(const struct kv *kv, const struct kv_version *write,
-                                         struct secret *record);
+bool timeline_did_write_add_secret_version(const struct kv *kv, const struct kv_version *write,
+                                           struct secret *record);

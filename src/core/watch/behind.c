@@ -68,7 +68,7 @@ static void run_leave(struct watch_hub *hub, struct entry *e)
     ring_remove(&r->first, e);
     e->public.run = 0;
     if (r->match && e->after == e)
-        watch_matcher_remove_group(r->match, e->group);
+        watch_matcher_remove_watcher_group(r->match, e->group);
 }
 
 void watch_add_unsynced_watcher(struct watch_hub *hub, struct entry *e)
@@ -322,12 +322,12 @@ static void read_large_revision(struct watch_hub *hub, struct run *r, const stru
     }
     size_t n = kv_past(kv, &r->cursor, past, LONG_STEP), i = 0;
     for (; i < n && past[i]->mod_revision == r->next; i++)
-        watch_matcher_add_past_version(r->match, kv, past[i]);
+        watch_matcher_add_historical_change(r->match, kv, past[i]);
     if (n && i == n)
         return;
     struct watch_matcher *m = r->match;
     r->match = NULL;
-    watch_matcher_finish_batches(m, r->next, &news->batches, &news->n);
+    watch_matcher_build_event_batches(m, r->next, &news->batches, &news->n);
     r->next++;
 }
 
@@ -350,9 +350,9 @@ static void read_step(struct watch_hub *hub, struct run *r, const struct kv *kv,
         return;
     }
     for (size_t i = 0; i < whole; i++)
-        watch_matcher_add_past_version(m, kv, past[i]);
+        watch_matcher_add_historical_change(m, kv, past[i]);
     r->next = next;
-    watch_matcher_finish_batches(m, next - 1, &news->batches, &news->n);
+    watch_matcher_build_event_batches(m, next - 1, &news->batches, &news->n);
     size_t heard = news->n;
     for (size_t i = 0; i < news->n; i++)
         heard += news->batches[i].n;

@@ -181,8 +181,8 @@ void watch_matcher_add_change(struct watch_matcher *m, const struct kv_change *c
     index_find(m->index, kv_key(change->now), on_group_matched, m);
 }
 
-void watch_matcher_add_past_version(struct watch_matcher *m, const struct kv *kv,
-                                    const struct kv_version *v)
+void watch_matcher_add_historical_change(struct watch_matcher *m, const struct kv *kv,
+                                         const struct kv_version *v)
 {
     m->change = NULL;
     m->kv = kv;
@@ -190,14 +190,14 @@ void watch_matcher_add_past_version(struct watch_matcher *m, const struct kv *kv
     index_find(m->index, kv_key(v), on_group_matched, m);
 }
 
-void watch_matcher_remove_group(struct watch_matcher *m, const struct group *g)
+void watch_matcher_remove_watcher_group(struct watch_matcher *m, const struct group *g)
 {
     if (g->slot < m->n && m->touched[g->slot].group == g)
         m->touched[g->slot].group = NULL;
 }
 
-void watch_matcher_finish_batches(struct watch_matcher *m, int64_t revision,
-                                  struct watch_batch **out, size_t *n_out)
+void watch_matcher_build_event_batches(struct watch_matcher *m, int64_t revision,
+                                       struct watch_batch **out, size_t *n_out)
 {
     for (size_t i = 0; i < m->n; i++)
         if (m->touched[i].group)
@@ -218,7 +218,7 @@ void watch_match_changes(struct watch_hub *hub, const struct kv_change *changes,
         CHECK(changes[i].now->mod_revision == revision);
         watch_matcher_add_change(m, &changes[i]);
     }
-    watch_matcher_finish_batches(m, revision, out, n_out);
+    watch_matcher_build_event_batches(m, revision, out, n_out);
 }
 
 /* ---- many changes, in runs of ascending keys ---- */
@@ -270,5 +270,5 @@ void watch_match_sorted_changes(struct watch_hub *hub, const struct kv_change *c
     }
     struct runs r = { watch_matcher_open(&hub->index, arena), changes, n, runs, n_runs };
     index_each(&hub->index, match_group_in_runs, &r);
-    watch_matcher_finish_batches(r.match, changes[0].now->mod_revision, out, n_out);
+    watch_matcher_build_event_batches(r.match, changes[0].now->mod_revision, out, n_out);
 }

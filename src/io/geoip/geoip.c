@@ -90,7 +90,7 @@ const char *geoip_visit_networks(struct span file, geoip_visit *visit, void *con
     return e == MMDB_SUCCESS ? NULL : MMDB_strerror(e);
 }
 
-uint64_t geoip_file_change_stamp(const char *path)
+uint64_t geoip_hash_file_metadata(const char *path)
 {
     struct stat s;
     if (stat(path, &s) != 0)

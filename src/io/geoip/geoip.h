@@ -14,4 +14,4 @@ const char *geoip_visit_networks(struct span file, geoip_visit *visit, void *con
 
 /* Returns a value that changes when the file is written or replaced, or 0 if the file is
  * missing. */
-uint64_t geoip_file_change_stamp(const char *path);
+uint64_t geoip_hash_file_metadata(const char *path);

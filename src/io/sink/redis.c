@@ -77,7 +77,7 @@ static bool is_permanent_error(struct span error)
            span_starts(error, SPAN("ERR AUTH")) || span_starts(error, SPAN("ERR unknown"));
 }
 
-bool redis_read_item(struct redis *r, struct resp_item *out)
+bool redis_read_reply_item(struct redis *r, struct resp_item *out)
 {
     for (;;) {
         struct span rest = span_from(buf_all(&r->in), r->taken);
@@ -94,12 +94,12 @@ bool redis_read_item(struct redis *r, struct resp_item *out)
     }
 }
 
-bool redis_skip_items(struct redis *r, size_t items)
+bool redis_discard_reply_items(struct redis *r, size_t count)
 {
     struct resp_item unused;
-    while (items && redis_read_item(r, &unused))
-        items--;
-    return !items;
+    while (count && redis_read_reply_item(r, &unused))
+        count--;
+    return !count;
 }
 
 /* ---- connecting ---- */
@@ -145,7 +145,7 @@ static bool log_in(struct redis *r)
         RESP_COMMAND(&r->out, SPAN("AUTH"), span_text(r->o.user), span_text(r->o.password));
     else if (r->o.password[0])
         RESP_COMMAND(&r->out, SPAN("AUTH"), span_text(r->o.password));
-    return redis_skip_items(r, r->out.len > 0);
+    return redis_discard_reply_items(r, r->out.len > 0);
 }
 
 /* Removes the first entry from a list of HOST[:PORT] and makes it the current address. */
@@ -163,7 +163,7 @@ static bool next_host(struct redis *r, const char **list, const char *port)
 static bool read_text(struct redis *r, char *out, size_t room)
 {
     struct resp_item item;
-    if (!redis_read_item(r, &item))
+    if (!redis_read_reply_item(r, &item))
         return false;
     snprintf(out, room, "%.*s", SPAN_ARG(item.text));
     return true;
@@ -175,10 +175,11 @@ static bool query_sentinel(struct redis *s, const char *master, struct tcp_addre
 {
     struct resp_item item;
     RESP_COMMAND(&s->out, SPAN("PING"));
-    if (!redis_skip_items(s, 1) && (strncmp(s->fault->why, "NOAUTH", 6) != 0 || !log_in(s)))
+    if (!redis_discard_reply_items(s, 1) &&
+        (strncmp(s->fault->why, "NOAUTH", 6) != 0 || !log_in(s)))
         return false;
     RESP_COMMAND(&s->out, SPAN("SENTINEL"), SPAN("get-master-addr-by-name"), span_text(master));
-    if (!redis_read_item(s, &item))
+    if (!redis_read_reply_item(s, &item))
         return false;
     if (item.n != 2)
         return sink_set_error(s->fault, true, "the sentinel knows no master \"%s\"", master);
@@ -216,9 +217,9 @@ static bool connect_and_log_in(struct redis *r)
     if (r->database[0])
         RESP_COMMAND(&r->out, SPAN("SELECT"), span_text(r->database));
     RESP_COMMAND(&r->out, SPAN("INFO"), SPAN("cluster"));
-    if (!redis_skip_items(r, r->database[0] != 0))
+    if (!redis_discard_reply_items(r, r->database[0] != 0))
         return false;
-    if (!redis_read_item(r, &info)) /* An ACL often forbids INFO; that error is tolerated. */
+    if (!redis_read_reply_item(r, &info)) /* An ACL often forbids INFO; that error is tolerated. */
         return span_starts(info.text, SPAN("NOPERM")) && info.type == RESP_ERROR;
     r->cluster = info.text.len && memmem(info.text.data, info.text.len, "cluster_enabled:1", 17);
     return true;
@@ -278,7 +279,7 @@ bool redis_is_cluster(const struct redis *r)
 bool redis_follow_redirect(struct redis *r, struct span key)
 {
     RESP_COMMAND(&r->out, SPAN("GET"), key);
-    if (redis_skip_items(r, 1))
+    if (redis_discard_reply_items(r, 1))
         return true;
     if (strncmp(r->fault->why, "MOVED ", 6) != 0)
         return false;
@@ -296,7 +297,7 @@ bool redis_follow_redirect(struct redis *r, struct span key)
 static bool scan_page(struct redis *r, struct arena *arena, redis_visit *visit, void *context)
 {
     struct resp_item item;
-    if (!redis_read_item(r, &item))
+    if (!redis_read_reply_item(r, &item))
         return false;
     if (item.type != RESP_ARRAY || item.n > SCAN_KEYS_MAX)
         return broken(r, "the answer to SCAN is not a list of keys");
@@ -306,13 +307,13 @@ static bool scan_page(struct redis *r, struct arena *arena, redis_visit *visit, 
         return true;
     words[0] = SPAN("MGET");
     for (size_t i = 1; i <= n; i++) {
-        if (!redis_read_item(r, &item))
+        if (!redis_read_reply_item(r, &item))
             return false;
         words[i] = arena_copy(arena, item.text);
     }
     resp_encode_command(&r->out, words, n + 1);
     for (size_t i = 0; i <= n; i++) {
-        if (!redis_read_item(r, &item))
+        if (!redis_read_reply_item(r, &item))
             return false;
         if (i)
             visit(context, words[i], item.text);
@@ -338,7 +339,7 @@ bool redis_scan(struct redis *r, struct span prefix, redis_visit *visit, void *c
         arena_reset(&arena);
         RESP_COMMAND(&r->out, SPAN("SCAN"), span_text(cursor), SPAN("MATCH"), buf_all(&pattern),
                      SPAN("COUNT"), SPAN("1000"));
-        good = redis_skip_items(r, 1) && read_text(r, cursor, sizeof(cursor)) &&
+        good = redis_discard_reply_items(r, 1) && read_text(r, cursor, sizeof(cursor)) &&
                scan_page(r, &arena, visit, context);
     } while (good && strcmp(cursor, "0") != 0);
     buf_close(&pattern);

@@ -52,12 +52,12 @@ struct redis_options { /* the components of the URL; they must outlive the conne
 struct redis *redis_open(const struct redis_options *o, struct alloc *alloc,
                          struct sink_error *error);
 void redis_close(struct redis *r);
-/* Returns the buffer to append commands to; redis_read_item sends them. */
+/* Returns the buffer to append commands to; redis_read_reply_item sends them. */
 struct buf *redis_get_send_buffer(struct redis *r);
 /* Sends any buffered commands and reads the next RESP item, which is valid until the next call. An
  * error reply counts as a failure. */
-bool redis_read_item(struct redis *r, struct resp_item *out);
-bool redis_skip_items(struct redis *r, size_t items);
+bool redis_read_reply_item(struct redis *r, struct resp_item *out);
+bool redis_discard_reply_items(struct redis *r, size_t count);
 bool redis_is_cluster(const struct redis *r);
 /* In a Redis Cluster, reconnects to the node that owns the key. */
 bool redis_follow_redirect(struct redis *r, struct span key);

@@ -68,45 +68,45 @@ static struct block *map_area(struct block_allocator *s, struct alloc *heap)
     return b;
 }
 
-void *block_allocator_alloc(struct block_allocator *s, struct alloc *heap, size_t size)
+void *block_allocator_alloc(struct block_allocator *allocator, struct alloc *heap, size_t size)
 {
     CHECK(size >= BLOCK_MIN && size <= BLOCK_OBJECT_MAX);
     uint32_t need = (uint32_t)(HEADER_BYTES + (size + 15) / 16 * 16);
     size_t bin = bin_of(need);
-    while (bin < BLOCK_BINS && (!s->bins[bin] || s->bins[bin]->size < need))
+    while (bin < BLOCK_BINS && (!allocator->bins[bin] || allocator->bins[bin]->size < need))
         bin++;
-    struct block *b = bin < BLOCK_BINS ? s->bins[bin] : map_area(s, heap);
-    unlink_block(s, b);
+    struct block *b = bin < BLOCK_BINS ? allocator->bins[bin] : map_area(allocator, heap);
+    unlink_block(allocator, b);
     if (b->size - need >= BLOCK_MIN) {
         set_size(at(b, need), b->size - need);
         set_size(b, need);
-        link_block(s, at(b, need), b->resident);
+        link_block(allocator, at(b, need), b->resident);
     }
     return at(b, HEADER_BYTES);
 }
 
-void block_allocator_free(struct block_allocator *s, void *object)
+void block_allocator_free(struct block_allocator *allocator, void *object)
 {
     struct block *b = at(object, -HEADER_BYTES);
     struct block *before = at(b, -(ptrdiff_t)b->before), *after = at(b, b->size);
     CHECK(!b->free && after->before == b->size);
     if (after->free) {
-        unlink_block(s, after);
+        unlink_block(allocator, after);
         set_size(b, b->size + after->size);
     }
     if (before->free) {
-        unlink_block(s, before);
+        unlink_block(allocator, before);
         set_size(before, before->size + b->size);
         b = before;
     }
-    link_block(s, b, true);
+    link_block(allocator, b, true);
 }
 
-bool block_allocator_release_free_pages(struct block_allocator *s, size_t bytes)
+bool block_allocator_release_free_pages(struct block_allocator *allocator, size_t bytes)
 {
     uintptr_t page = (uintptr_t)sysconf(_SC_PAGESIZE);
     for (size_t bin = BLOCK_BINS; bin-- > bin_of(RELEASE_FROM_BYTES);)
-        for (struct block *b; (b = s->bins[bin]) != NULL && b->resident;) {
+        for (struct block *b; (b = allocator->bins[bin]) != NULL && b->resident;) {
             if (!bytes)
                 return true;
             uintptr_t from = ((uintptr_t)(b + 1) + page - 1) / page * page;
@@ -116,14 +116,14 @@ bool block_allocator_release_free_pages(struct block_allocator *s, size_t bytes)
                 (void)madvise((void *)from, to - from, MADV_DONTNEED);
             bytes -= bytes < b->size ? bytes : b->size;
             b->resident = false;
-            s->bins[bin] = b->next;
+            allocator->bins[bin] = b->next;
         }
     return false;
 }
 
-void block_allocator_close(struct block_allocator *s, struct alloc *heap)
+void block_allocator_close(struct block_allocator *allocator, struct alloc *heap)
 {
-    for (size_t i = 0; i < s->areas.n; i++)
-        CHECK(munmap(s->areas.items[i], BLOCK_AREA_BYTES) == 0);
-    VEC_CLOSE(&s->areas, heap);
+    for (size_t i = 0; i < allocator->areas.n; i++)
+        CHECK(munmap(allocator->areas.items[i], BLOCK_AREA_BYTES) == 0);
+    VEC_CLOSE(&allocator->areas, heap);
 }

@@ -19,9 +19,9 @@ struct block_allocator {
     VEC(void *) areas;
 };
 
-void *block_allocator_alloc(struct block_allocator *s, struct alloc *heap,
+void *block_allocator_alloc(struct block_allocator *allocator, struct alloc *heap,
                             size_t size); /* aligned to 16 bytes */
-void block_allocator_free(struct block_allocator *s, void *object);
+void block_allocator_free(struct block_allocator *allocator, void *object);
 /* Returns about `bytes` of free pages to the system. True if more remain. */
-bool block_allocator_release_free_pages(struct block_allocator *s, size_t bytes);
-void block_allocator_close(struct block_allocator *s, struct alloc *heap);
+bool block_allocator_release_free_pages(struct block_allocator *allocator, size_t bytes);
+void block_allocator_close(struct block_allocator *allocator, struct alloc *heap);

@@ -21,14 +21,14 @@ static bool is_token(struct span s)
     return s.len > 0;
 }
 
-const char *probe_validate_options(const struct probe_options *w)
+const char *probe_validate_options(const struct probe_options *options)
 {
-    if (w->n_headers > PROBE_HEADERS_MAX)
+    if (options->n_headers > PROBE_HEADERS_MAX)
         return "a check has at most 32 headers";
-    if (w->method.len && !is_token(w->method))
+    if (options->method.len && !is_token(options->method))
         return "this is no method of HTTP";
-    for (size_t i = 0; i < w->n_headers; i++) {
-        struct span h = w->headers[i];
+    for (size_t i = 0; i < options->n_headers; i++) {
+        struct span h = options->headers[i];
         if (!is_token(span_of(h.data, name_length(h))))
             return "a header needs a name of letters, digits and dashes";
         for (size_t k = 0; k < h.len; k++)

@@ -65,39 +65,41 @@ struct probe_exchange *probe_exchange_open(struct alloc *alloc, const struct pro
     return t;
 }
 
-void probe_exchange_close(struct probe_exchange *t)
+void probe_exchange_close(struct probe_exchange *exchange)
 {
-    if (t->rpc)
-        probe_grpc_close(t->rpc);
-    buf_close(&t->in);
-    mem_free(t->alloc, t, sizeof(*t));
+    if (exchange->rpc)
+        probe_grpc_close(exchange->rpc);
+    buf_close(&exchange->in);
+    mem_free(exchange->alloc, exchange, sizeof(*exchange));
 }
 
-bool probe_exchange_receive(struct probe_exchange *t, struct span in, bool ended, struct buf *out)
+bool probe_exchange_receive(struct probe_exchange *exchange, struct span in, bool ended,
+                            struct buf *out)
 {
-    if (t->judged)
+    if (exchange->judged)
         return true;
-    if (t->rpc) {
-        t->judged = probe_grpc_receive(t->rpc, in, out) || ended;
-        return t->judged;
+    if (exchange->rpc) {
+        exchange->judged = probe_grpc_receive(exchange->rpc, in, out) || ended;
+        return exchange->judged;
     }
-    size_t room = PROBE_ANSWER_MAX - t->in.len;
-    buf_put(&t->in, in.data, in.len < room ? in.len : room);
-    if (t->target->kind == PROBE_UDP)
-        t->judged = t->passes = true;
-    else if (t->target->kind == PROBE_H2PING)
-        read_ping(t);
+    size_t room = PROBE_ANSWER_MAX - exchange->in.len;
+    buf_put(&exchange->in, in.data, in.len < room ? in.len : room);
+    if (exchange->target->kind == PROBE_UDP)
+        exchange->judged = exchange->passes = true;
+    else if (exchange->target->kind == PROBE_H2PING)
+        read_ping(exchange);
     else
-        t->judged = probe_http_is_complete(buf_all(&t->in), span_is(t->words->method, "HEAD"));
-    t->judged = t->judged || ended || t->in.len == PROBE_ANSWER_MAX;
-    return t->judged;
+        exchange->judged = probe_http_is_complete(buf_all(&exchange->in),
+                                                  span_is(exchange->words->method, "HEAD"));
+    exchange->judged = exchange->judged || ended || exchange->in.len == PROBE_ANSWER_MAX;
+    return exchange->judged;
 }
 
-bool probe_exchange_on_interrupted(struct probe_exchange *t)
+bool probe_exchange_accept_partial_response(struct probe_exchange *exchange)
 {
-    t->judged =
-        t->target->kind == PROBE_HTTP && probe_http_has_final_response_headers(buf_all(&t->in));
-    return t->judged;
+    exchange->judged = exchange->target->kind == PROBE_HTTP &&
+                       probe_http_has_final_response_headers(buf_all(&exchange->in));
+    return exchange->judged;
 }
 
 /* ---- the result ---- */
@@ -125,17 +127,17 @@ static enum probe_verdict evaluate_http(struct probe_exchange *t, struct buf *sa
     return v;
 }
 
-enum probe_verdict probe_exchange_get_result(struct probe_exchange *t, struct buf *says,
+enum probe_verdict probe_exchange_get_result(struct probe_exchange *exchange, struct buf *says,
                                              struct probe_redirect *redirect)
 {
-    CHECK(t->judged);
+    CHECK(exchange->judged);
     *redirect = (struct probe_redirect){ .location = SPAN_NONE };
-    if (t->target->kind == PROBE_HTTP)
-        return evaluate_http(t, says, redirect);
-    if (t->rpc)
-        return probe_grpc_get_result(t->rpc, t->words->status_only, says);
-    buf_text(says, t->passes ? "Success" : "the answer is not HTTP/2");
-    return t->passes ? PROBE_PASSES : PROBE_FAILS;
+    if (exchange->target->kind == PROBE_HTTP)
+        return evaluate_http(exchange, says, redirect);
+    if (exchange->rpc)
+        return probe_grpc_get_result(exchange->rpc, exchange->words->status_only, says);
+    buf_text(says, exchange->passes ? "Success" : "the answer is not HTTP/2");
+    return exchange->passes ? PROBE_PASSES : PROBE_FAILS;
 }
 
 /* ---- scripts ---- */

@@ -64,7 +64,7 @@ struct probe_options {
     bool status_only;
 };
 /* Returns an error message if the request cannot be sent, or NULL if it is valid. */
-const char *probe_validate_options(const struct probe_options *w);
+const char *probe_validate_options(const struct probe_options *options);
 
 struct probe_redirect {
     struct span location; /* empty if the response is not a redirect */
@@ -84,18 +84,19 @@ struct probe_exchange;
  * `target` and `options` must outlive the check. */
 struct probe_exchange *probe_exchange_open(struct alloc *alloc, const struct probe_target *target,
                                            const struct probe_options *options, struct buf *out);
-void probe_exchange_close(struct probe_exchange *t);
+void probe_exchange_close(struct probe_exchange *exchange);
 /* Feeds received bytes to the health check, and appends the bytes to send to `out`. Returns true
  * once the result is known. */
-bool probe_exchange_receive(struct probe_exchange *t, struct span in, bool end_of_input,
+bool probe_exchange_receive(struct probe_exchange *exchange, struct span in, bool end_of_input,
                             struct buf *out);
 /* Call this after a timeout or a broken connection. Returns true if enough of the response has
  * arrived to decide the check. As in Consul, an HTTP status is enough even if the body is
  * incomplete, unless the response is a redirect. */
-bool probe_exchange_on_interrupted(struct probe_exchange *t);
+bool probe_exchange_accept_partial_response(struct probe_exchange *exchange);
 /* Returns the health check's result, and appends its text to `check_output`. *redirect is valid
  * until the check is closed. */
-enum probe_verdict probe_exchange_get_result(struct probe_exchange *t, struct buf *check_output,
+enum probe_verdict probe_exchange_get_result(struct probe_exchange *exchange,
+                                             struct buf *check_output,
                                              struct probe_redirect *redirect);
 
 /* ---- scripts ---- */

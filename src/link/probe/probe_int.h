@@ -25,7 +25,7 @@ enum probe_verdict probe_http_evaluate(struct span response, struct span *status
 struct probe_grpc;
 struct probe_grpc *probe_grpc_open(struct alloc *alloc, const struct probe_target *t,
                                    struct buf *out);
-void probe_grpc_close(struct probe_grpc *r);
-bool probe_grpc_receive(struct probe_grpc *r, struct span in, struct buf *out);
-enum probe_verdict probe_grpc_get_result(const struct probe_grpc *r, bool status_only,
+void probe_grpc_close(struct probe_grpc *probe);
+bool probe_grpc_receive(struct probe_grpc *probe, struct span in, struct buf *out);
+enum probe_verdict probe_grpc_get_result(const struct probe_grpc *probe, bool status_only,
                                          struct buf *check_output);

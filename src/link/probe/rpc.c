@@ -102,36 +102,37 @@ struct probe_grpc *probe_grpc_open(struct alloc *alloc, const struct probe_targe
     return r;
 }
 
-void probe_grpc_close(struct probe_grpc *r)
+void probe_grpc_close(struct probe_grpc *probe)
 {
-    h2_close(r->h2);
-    grpc_reader_close(&r->reader);
-    buf_close(&r->text);
-    mem_free(r->alloc, r, sizeof(*r));
+    h2_close(probe->h2);
+    grpc_reader_close(&probe->reader);
+    buf_close(&probe->text);
+    mem_free(probe->alloc, probe, sizeof(*probe));
 }
 
-bool probe_grpc_receive(struct probe_grpc *r, struct span in, struct buf *out)
+bool probe_grpc_receive(struct probe_grpc *probe, struct span in, struct buf *out)
 {
-    bool sound = h2_feed(r->h2, in) == ERR_OK;
-    h2_output(r->h2, out, RPC_OUT_MAX);
-    return r->over || !sound;
+    bool sound = h2_feed(probe->h2, in) == ERR_OK;
+    h2_output(probe->h2, out, RPC_OUT_MAX);
+    return probe->over || !sound;
 }
 
-enum probe_verdict probe_grpc_get_result(const struct probe_grpc *r, bool status_only,
+enum probe_verdict probe_grpc_get_result(const struct probe_grpc *probe, bool status_only,
                                          struct buf *says)
 {
     static const char *const states[] = { "UNKNOWN", "SERVING", "NOT_SERVING", "SERVICE_UNKNOWN" };
-    if (r->code == 0 && r->serving == 1) {
+    if (probe->code == 0 && probe->serving == 1) {
         buf_text(says, "success");
         return PROBE_PASSES;
     }
-    if (r->code > 0) {
-        buf_format(says, "status %d: ", r->code);
-        buf_span(says, status_only ? SPAN(PROBE_WITHHELD) : buf_all(&r->text));
-    } else if (r->code == 0 && r->serving >= 0) {
-        buf_format(says, "it is %s", r->serving < 4 ? states[r->serving] : "in a state not known");
-    } else if (r->http > 0 && r->http != 200) {
-        buf_format(says, "the answer is HTTP %d, not gRPC", r->http);
+    if (probe->code > 0) {
+        buf_format(says, "status %d: ", probe->code);
+        buf_span(says, status_only ? SPAN(PROBE_WITHHELD) : buf_all(&probe->text));
+    } else if (probe->code == 0 && probe->serving >= 0) {
+        buf_format(says, "it is %s",
+                   probe->serving < 4 ? states[probe->serving] : "in a state not known");
+    } else if (probe->http > 0 && probe->http != 200) {
+        buf_format(says, "the answer is HTTP %d, not gRPC", probe->http);
     } else {
         buf_text(says, "the answer is not gRPC");
     }

@@ -211,12 +211,12 @@ uint64_t sink_postgres_row_digest(const struct span *columns, size_t n)
     return digest;
 }
 
-uint64_t sink_postgres_change_digest(const struct feed_change *c, bool definition,
-                                     struct arena *arena)
+uint64_t sink_postgres_expected_row_digest(const struct feed_change *c,
+                                           bool include_flag_definition, struct arena *arena)
 {
     struct buf columns[SINK_COLUMNS_MAX];
     struct span texts[SINK_COLUMNS_MAX];
-    size_t last = !c->flag ? TYPE : definition ? DEFINITION : USERS;
+    size_t last = !c->flag ? TYPE : include_flag_definition ? DEFINITION : USERS;
     for (size_t k = VALUE; k < SINK_COLUMNS_MAX; k++)
         buf_open(&columns[k], arena->alloc);
     put_value(columns, c, arena);
@@ -263,7 +263,7 @@ static void mark_duplicates(const struct feed_change *changes, size_t n, bool *n
         newest[i] = !e;
         reused[i] = e && e->present && e->version <= changes[i].version;
         if (!e || (!reused[i] && !changes[i].deleted))
-            (void)sink_entries_put_change(&later, &changes[i]);
+            (void)sink_entries_upsert_from_change(&later, &changes[i]);
     }
     sink_entries_close(&later);
 }

@@ -52,10 +52,10 @@ bool sink_should_export_change(const struct sink_settings *s, const struct feed_
 struct sink_schedule {
     int64_t due_ms, last_duration_ms;
 };
-/* Schedules the next run of a task that has just ended. The pause is interval_ms, or `factor` times
- * the task's duration if that is longer. */
+/* Schedules the next run of a task that has just ended. The pause is interval_ms, or
+ * `duration_multiplier` times the task's duration if that is longer. */
 void sink_schedule_next_task_run(struct sink_schedule *s, int64_t start_ms, int64_t now_ms,
-                                 int64_t interval_ms, int64_t factor);
+                                 int64_t interval_ms, int64_t duration_multiplier);
 
 /* ---- messages ---- */
 
@@ -96,7 +96,8 @@ void sink_entries_close(struct sink_entries *s);
 struct sink_entry *sink_entries_find(const struct sink_entries *s, const struct feed_change *c);
 /* Records the change in the set, as the newest version of its config or flag. Returns the set's
  * entry for that config or flag. */
-struct sink_entry *sink_entries_put_change(struct sink_entries *s, const struct feed_change *c);
+struct sink_entry *sink_entries_upsert_from_change(struct sink_entries *s,
+                                                   const struct feed_change *c);
 
 /* ---- PostgreSQL ---- */
 
@@ -115,9 +116,9 @@ size_t sink_postgres_build_statements(const struct feed_change *changes, size_t 
  * value_type. For a flag they are enabled, percentage, target_users and definition. */
 uint64_t sink_postgres_row_digest(const struct span *columns, size_t n);
 /* Returns the sink_postgres_row_digest of the row that the change writes. A flag's definition
- * column is included only if `definition` is true. */
-uint64_t sink_postgres_change_digest(const struct feed_change *c, bool definition,
-                                     struct arena *arena);
+ * column is included only if `include_flag_definition` is true. */
+uint64_t sink_postgres_expected_row_digest(const struct feed_change *c,
+                                           bool include_flag_definition, struct arena *arena);
 
 /* ---- Redis ---- */
 

@@ -23,7 +23,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
             sink_infer_value_type(&page.changes[i], &arena);
             sink_encode_message(&page.changes[i], &out);
             sink_parse_message_version(buf_all(&out), &c);
-            (void)sink_postgres_change_digest(&page.changes[i], true, &arena);
+            (void)sink_postgres_expected_row_digest(&page.changes[i], true, &arena);
             CHECK(c.version == page.changes[i].version);
         }
         (void)sink_postgres_build_statements(page.changes, page.n, true, &arena, statements);

@@ -291,7 +291,7 @@ enum err admit_key_access(struct call *call, struct span user, const struct span
                           size_t n_keys)
 {
     struct node *n = call->node;
-    if (replica_is_backlogged(n)) {
+    if (replica_has_overdue_proposal(n)) {
         n->metrics.requests_overloaded++;
         return ERR_TOO_MANY_REQUESTS;
     }

@@ -47,7 +47,7 @@ enum err call_authorize_item(const struct call_request *request, struct call_res
     return e == ERR_USER_NOT_FOUND ? ERR_PERMISSION_DENIED : e;
 }
 
-bool call_is_item_allowed(const struct call_request *request, struct call_resource item)
+bool call_may_access_list_item(const struct call_request *request, struct call_resource item)
 {
     return call_authorize_item(request, item) == ERR_OK;
 }

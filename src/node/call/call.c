@@ -629,7 +629,7 @@ void call_finish_compactions(struct node *n)
 
 bool call_lacks_leader(const struct call *call)
 {
-    return waiter_required_leader_is_missing(call->node, &call->waiter);
+    return waiter_must_fail_for_lack_of_leader(call->node, &call->waiter);
 }
 
 void call_read_now(struct call *call, const struct request *r, struct span message)

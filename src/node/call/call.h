@@ -121,8 +121,8 @@ struct call {
     uint8_t consistency; /* enum consistency, from gRPC metadata */
     bool bounded;        /* the caller accepts state up to staleness_ms old */
     int64_t staleness_ms;
-    /* The revision and headers that call_save_response_metadata has saved for a delayed
-     * response, or NULL. */
+    /* The revision and headers that call_save_revision_and_consistency_headers has saved for a
+     * delayed response, or NULL. */
     const struct read_point *read_point;
     uint32_t place;             /* index in the node's list of all calls */
     uint32_t standing_place;    /* 1-based index in the list of long-lived calls; 0 if absent */
@@ -237,9 +237,9 @@ struct buf *call_message_begin(struct call *call);
 void call_message_end(struct call *call);
 /* Returns an arena for a response that a network thread will encode later. The arena is valid for
  * this loop iteration. Returns NULL if the core thread has to encode the response itself. */
-struct arena *call_get_deferred_response_arena(struct call *call);
-/* Sends a deferred message, which must be allocated from call_get_deferred_response_arena. */
-void call_send_deferred_message(struct call *call, const struct deferred *d);
+struct arena *call_get_arena_for_deferred_encoding(struct call *call);
+/* Sends a deferred message, which must be allocated from call_get_arena_for_deferred_encoding. */
+void call_send_grpc_with_deferred_encoding(struct call *call, const struct deferred *message);
 void call_send_text(struct call *call,
                     struct span text); /* sends an SSE event or WebSocket message */
 bool call_is_websocket(const struct call *call);
@@ -287,7 +287,7 @@ void conn_each_socket(struct node *n, size_t most, void (*visit)(void *context, 
                       void *context);
 int64_t conn_count(const struct node *n);
 /* true if any bytes were sent in this loop iteration */
-bool conn_any_sent_this_iteration(const struct node *n);
+bool conn_any_bytes_sent_this_iteration(const struct node *n);
 void conn_close_all(struct node *n); /* discards unsent output */
 void listen_close(struct node *n);   /* stops accepting connections */
 /* Returns the expiry time of a client certificate, or 0 if --client-crl-file revokes it. */

@@ -29,7 +29,7 @@ size_t call_build_consistency_headers(struct call *call, struct http_header *out
     return call->tells_age;
 }
 
-void call_save_response_metadata(struct call *call)
+void call_save_revision_and_consistency_headers(struct call *call)
 {
     if (call->read_point)
         return;

@@ -281,7 +281,8 @@ bool call_authorize_rest(struct call *call)
     if (e == ERR_OK && rest_is_event_stream(call->rest))
         e = call_admit_stream(call, r);
     if (e == ERR_OK && rest_is_event_stream(call->rest))
-        e = replica_is_stalled(n) ? ERR_UNHEALTHY : n->subsystems.hooks->stream_admit(call);
+        e = replica_is_stuck_applying_entries(n) ? ERR_UNHEALTHY
+                                                 : n->subsystems.hooks->stream_admit(call);
     if (e != ERR_OK && r->type == REQUEST_SNAPSHOT)
         audit_log_request_outcome(call, r, e);
     if (e != ERR_OK)
@@ -347,7 +348,7 @@ void call_answer_rest(struct call *call, const struct reply *reply)
     call_count_refusal(n, reply->err);
     audit_log_if_secret_denied(call, reply->err);
     const struct work *before = call->work;
-    call->rest->outbound = call_get_deferred_response_arena(call);
+    call->rest->outbound = call_get_arena_for_deferred_encoding(call);
     call->rest->outbound_bytes_max = admit_safe_response_size(call);
     n->state.serve->answering = call;
     n->state.serve->secret_withheld = false;
@@ -484,7 +485,7 @@ static void rest_parsed(struct call *call)
     if (validates_on_old_state(call))
         call_await_read_index(call, CALL_STRICT, plan_rest_caught_up);
     else if (wants_latest_local_view(call))
-        call_await_latest_state(call, plan_rest_caught_up);
+        call_await_read_index_unauthenticated(call, plan_rest_caught_up);
     else
         plan_rest(call);
 }

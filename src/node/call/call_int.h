@@ -234,7 +234,7 @@ bool call_buffer_message_until_read_index(struct call *call, struct span message
                                           bool is_first_message);
 /* Waits for a read index and then calls `resume`. This needs no credential and checks no
  * permission, so that public routes can use it. `resume` must authorize the caller. */
-void call_await_latest_state(struct call *call, void (*resume)(struct call *call));
+void call_await_read_index_unauthenticated(struct call *call, void (*resume)(struct call *call));
 /* Authorizes the requests that are suspended in call_suspend again, and refuses those that have
  * lost their credential or permissions. */
 void call_reauthorize_suspended_requests(struct node *n);
@@ -323,7 +323,7 @@ void call_send_forwarded_grpc_status(struct call *call, int code, const char *te
 size_t call_build_consistency_headers(struct call *call, struct http_header *out);
 /* Saves the store's current revision and the consistency headers in call->read_point, for a
  * response that is sent later. */
-void call_save_response_metadata(struct call *call);
+void call_save_revision_and_consistency_headers(struct call *call);
 /* If this cluster is a region, the ID of a server-sent event starts with the region's name. Sends
  * that prefix and returns the rest of the event. */
 struct span call_send_sse_id_region_prefix(struct call *call, struct span event);

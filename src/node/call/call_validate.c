@@ -188,7 +188,7 @@ bool call_retry_raw_write(struct call *call, const struct reply *reply)
         return false;
     if (reply->err != ERR_PRECONDITION) {
         if (w->retry)
-            call_detach_request(w->retry);
+            call_detach_request_without_response(w->retry);
         w->retry = NULL;
         return false;
     }
@@ -236,7 +236,7 @@ static enum err check_raw_guards(struct call *call, const struct request *r,
     struct node *n = call->node;
     struct arena scratch;
     struct request_fence fence = { 0 };
-    if (!guard_can_apply_to_raw_write(n->machine.kv, r))
+    if (!guard_raw_write_touches_guardable_key(n->machine.kv, r))
         return ERR_OK;
     struct config_callbacks world = { .permits = auth_enabled(n->machine.auth) ? permits : NULL,
                                       .provides = has_provider,
@@ -246,7 +246,7 @@ static enum err check_raw_guards(struct call *call, const struct request *r,
     enum guard_raw_verdict verdict = GUARD_RAW_ALLOWED;
     if (guard_raw_write_needs_check(world.links, n->machine.kv, r))
         verdict = guard_check_raw_write(&world, n->machine.kv, r, &fence, &scratch);
-    flag_require_env_parents_unchanged(&world, n->machine.kv, r, &fence, &scratch);
+    flag_add_env_parents_unchanged_compare(&world, n->machine.kv, r, &fence, &scratch);
     if (fence.condition.n_compares && n->machine.level >= MACHINE_LEVEL_RAW_FENCE)
         *out = copy_fence(fence, &n->turn);
     arena_close(&scratch);
@@ -313,13 +313,13 @@ static bool is_stale(struct call_request *request, const struct reply *reply)
 
 static void on_retry_committed(struct call_request *request, const struct reply *reply)
 {
-    call_detach_request(request);
+    call_detach_request_without_response(request);
     call_answer(request->call, reply);
 }
 
 static void on_retry_refused(struct call_request *request, enum err e)
 {
-    call_detach_request(request);
+    call_detach_request_without_response(request);
     call_fail(request->call, e);
 }
 

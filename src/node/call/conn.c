@@ -150,7 +150,7 @@ static void on_oversized(struct net_conn *net, const struct http_request *head,
 static void on_input_over(struct net_conn *net)
 {
     struct conn *c = conn_of(net);
-    if (!c->call || !(c->call->standing_place || call_runs_until_disconnect(c->call)))
+    if (!c->call || !(c->call->standing_place || call_is_endless_stream(c->call)))
         return;
     if (c->from.tls)
         net_close_after_flush(net);
@@ -191,7 +191,7 @@ const struct net_events conn_events = { .secured = on_secured,
 
 void conn_mark_sensitive(struct conn *c)
 {
-    net_mark_sensitive(&c->net);
+    net_conn_enable_buffer_wiping(&c->net);
 }
 
 void conn_tick(struct node *n)

@@ -102,7 +102,7 @@ static void enqueue(struct call *call, struct encoder *encoder, call_encoded_fn 
     alloc_heap(&j->heap);
     j->heap.wipes = n->alloc.wipes;
     arena_open(&j->arena, &j->heap);
-    call_save_response_metadata(call);
+    call_save_revision_and_consistency_headers(call);
     call_push_work_item(call, &j->work, &ops);
     VEC_PUSH(&q->waiting, &n->alloc, j);
     start_next(q);

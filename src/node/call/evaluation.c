@@ -242,7 +242,7 @@ static void answer_next(struct evaluation *e)
         free_evaluation(e);
 }
 
-bool bulk_flag_eval_run_pending(struct node *n)
+bool bulk_flag_eval_step(struct node *n)
 {
     if (!n->state.serve->evaluations.n ||
         transfer_is_loading_snapshot(n)) /* The store is empty while a checkpoint loads. */

@@ -22,4 +22,4 @@ enum {
 /* Returns true if the call is a bulk evaluation that this module will answer. The call must already
  * be authorized. */
 bool bulk_flag_eval_try_begin(struct call *call);
-bool bulk_flag_eval_run_pending(struct node *n); /* returns true if more work is ready */
+bool bulk_flag_eval_step(struct node *n); /* returns true if more work is ready */

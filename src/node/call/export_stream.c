@@ -38,7 +38,7 @@ static struct export_stream *open_export(struct call *call, const struct reply *
     x->text = rest_export_open(call->rest, reply->revision, &call->arena);
     buf_open(&x->file, &n->alloc);
     audit_log_if_export(call, ERR_OK);
-    call_save_response_metadata(call);
+    call_save_revision_and_consistency_headers(call);
     call_push_work_item(call, &x->work, &export_work);
     VEC_PUSH(&n->state.serve->exports, &n->alloc, x);
     node_request_loop_iteration(n);
@@ -161,7 +161,7 @@ static void run_step(struct export_stream *x)
         send_next_page(x);
 }
 
-bool export_stream_send_pending(struct node *n)
+bool export_streams_send_step(struct node *n)
 {
     struct serve *s = n->state.serve;
     size_t idle = 0;

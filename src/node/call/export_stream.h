@@ -19,4 +19,4 @@ enum {
 /* Starts an export whose first page is in `reply`. Returns false if the call is not an export. */
 bool export_stream_begin(struct call *call, const struct reply *reply);
 /* Encodes pages for the streams with free queue space. Returns true if more work is ready. */
-bool export_stream_send_pending(struct node *n);
+bool export_streams_send_step(struct node *n);

@@ -277,7 +277,7 @@ static void put_pairs(struct long_range *x, struct range_part *p, const struct k
     const struct etcd_range_piece piece = { .items = r->items + first,
                                             .n = p->made - first,
                                             .keys_only = r->keys_only };
-    struct arena *outbound = call_get_deferred_response_arena(x->call);
+    struct arena *outbound = call_get_arena_for_deferred_encoding(x->call);
     if (outbound) {
         bytes = admit_estimate_pairs_size(piece.items, piece.n, piece.keys_only);
         net_stream_write_deferred(x->call->stream, etcd_defer_kvs_encoding(&piece, bytes, outbound),
@@ -386,7 +386,7 @@ void chunked_range_begin(struct call *call, struct span message)
     node_request_loop_iteration(n);
 }
 
-bool chunked_range_run_pending(struct node *n)
+bool chunked_range_read_step(struct node *n)
 {
     bool any = false;
     size_t idle = 0;

@@ -37,5 +37,5 @@ void chunked_range_begin(struct call *call, struct span message);
 /* True if a piece of the response has been sent, so an error must abort the stream. */
 bool chunked_range_response_started(const struct call *call);
 /* Continues the reads. Returns true if more work is ready. */
-bool chunked_range_run_pending(struct node *n);
+bool chunked_range_read_step(struct node *n);
 void chunked_range_stop_all(struct node *n);

@@ -40,7 +40,8 @@ static void stop_waiting(struct call_request *request)
 
 static void leave_retry_queue(struct call_request *request)
 {
-    struct call_request *next = retry_queue_leave(&serve_of(request)->retry_queues, request);
+    struct call_request *next =
+        retry_queue_remove_and_get_new_head(&serve_of(request)->retry_queues, request);
     if (next && next->stage == CALL_QUEUED)
         set_timer(next, 0);
 }
@@ -183,7 +184,7 @@ static bool counts_against_prefix(const struct call_request *request, struct cal
     if ((item.verb != CALL_ANYONE && item.verb != CALL_USER) || !item.key.len ||
         request->credential_optional)
         return true;
-    if (call_is_item_allowed(
+    if (call_may_access_list_item(
             request, call_acl_resource_for_key(request->writes ? CALL_PUT : CALL_READ, item.key)))
         return true;
     if (request->writes)
@@ -431,7 +432,7 @@ void call_retry(struct call_request *request)
     if (!call_begin_retry(request->call, ++request->conflicts)) {
         call_refuse(request, ERR_TOO_MANY_REQUESTS);
     } else if (request->conflicts == 1 ||
-               retry_queue_join(&serve_of(request)->retry_queues, request)) {
+               retry_queue_enqueue_and_check_if_first(&serve_of(request)->retry_queues, request)) {
         advance(request);
     } else {
         request->stage = CALL_QUEUED;
@@ -641,7 +642,7 @@ void call_submit(struct call *call, struct call_request *request)
     advance(request);
 }
 
-void call_detach_request(struct call_request *request)
+void call_detach_request_without_response(struct call_request *request)
 {
     release(request);
     call_pop_work_item(request->call, &request->work);
@@ -654,7 +655,7 @@ struct catch_up {
 
 static void caught_up(struct call_request *request)
 {
-    call_detach_request(request);
+    call_detach_request_without_response(request);
     ((struct catch_up *)request)->resume(request->call);
 }
 
@@ -684,7 +685,7 @@ static void submit_barrier(struct call *call, struct call_request *request,
     call_submit(call, request);
 }
 
-void call_await_latest_state(struct call *call, void (*resume)(struct call *call))
+void call_await_read_index_unauthenticated(struct call *call, void (*resume)(struct call *call))
 {
     static const struct call_ops ops = { .run = caught_up };
     struct catch_up *c = ARENA_NEW(&call->arena, struct catch_up);
@@ -708,7 +709,7 @@ static void run_held_messages(struct call_request *request)
     struct span message,
         rest = arena_copy(&call->arena, buf_all(&((struct held_messages *)request)->bytes));
     uint32_t len;
-    call_detach_request(request);
+    call_detach_request_without_response(request);
     while (!call->ended && span_u32(&rest, &len) && span_take(&rest, len, &message))
         (call_flagd(call) ? call_flagd_on_request : call_decode_and_dispatch)(call, message);
     if (call->watch && call_gateway(call) && !call->ended)
@@ -809,7 +810,7 @@ static enum err check_auth_is_optional(const struct node *n)
  * caller accepts old data, by setting a maximum staleness or etcd's serializable flag. */
 static enum err store_check_stalled(struct call *call, const struct request *r)
 {
-    if (!replica_is_stalled(call->node))
+    if (!replica_is_stuck_applying_entries(call->node))
         return ERR_OK;
     bool local = (r->type == REQUEST_RANGE || r->type == REQUEST_TXN) && r->serializable &&
                  !request_writes(r) && !call->bounded && (call->rest || call_flagd(call));
@@ -871,8 +872,9 @@ static void store_write(struct call *call, const struct request *r, struct span 
 {
     struct node *n = call->node;
     bool needs_current_state =
-        r->plain && (call->waiter.dry_run || (n->machine.level >= MACHINE_LEVEL_GUARDS &&
-                                              guard_can_apply_to_raw_write(n->machine.kv, r)));
+        r->plain &&
+        (call->waiter.dry_run || (n->machine.level >= MACHINE_LEVEL_GUARDS &&
+                                  guard_raw_write_touches_guardable_key(n->machine.kv, r)));
     if (needs_current_state && !replica_can_skip_read_index(n))
         store_barrier(call, message);
     else if (call_validate_write(call))

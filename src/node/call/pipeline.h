@@ -26,7 +26,7 @@
  * - A write compares everything that it was planned from and nothing else, because each compare is
  *   a reason to run again. A precondition of the client is checked by run, which reports the
  *   failure itself. The pipeline never reports a conflict.
- * - A list omits the items for which call_is_item_allowed is false. An error is never an empty
+ * - A list omits the items for which call_may_access_list_item is false. An error is never an empty
  *   list.
  * - A large answer is charged with call_reserve_response_memory while it is built.
  * - Work that can exceed the size of its input (schemas, rules, filters, diffs) counts its steps in
@@ -109,8 +109,8 @@ struct call_ops {
     /* Encodes the error response when any pipeline step refuses the request. If NULL, call_end
      * sends the protocol's default error response. */
     void (*refused)(struct call_request *request, enum err e);
-    /* The call has ended, or call_detach_request was called: release what is outside the call's
-     * arena. */
+    /* The call has ended, or call_detach_request_without_response was called: release what is
+     * outside the call's arena. */
     void (*gone)(struct call_request *request);
 };
 
@@ -178,7 +178,7 @@ void call_accept_http(struct call *call, const struct http_request *http,
 void call_submit(struct call *call, struct call_request *request);
 /* Removes a request from its call without responding, so that the enclosing request or the protocol
  * handler can continue. A request that responds need not call this. */
-void call_detach_request(struct call_request *request);
+void call_detach_request_without_response(struct call_request *request);
 /* Audits the refusal of a write, and calls ops->refused. */
 void call_refuse(struct call_request *request, enum err e);
 
@@ -243,8 +243,8 @@ enum err call_reserve_response_memory(struct call *call, size_t bytes) MUST_CHEC
 
 /* True if the caller may access one item of a list. This is cheap, since it does not authenticate
  * again. */
-bool call_is_item_allowed(const struct call_request *request, struct call_resource item);
-/* Like call_is_item_allowed, but returns the reason for a denial: ERR_PERMISSION_DENIED, or
+bool call_may_access_list_item(const struct call_request *request, struct call_resource item);
+/* Like call_may_access_list_item, but returns the reason for a denial: ERR_PERMISSION_DENIED, or
  * ERR_USER_EMPTY for an anonymous caller. */
 enum err call_authorize_item(const struct call_request *request,
                              struct call_resource item) MUST_CHECK;

@@ -41,10 +41,10 @@ static void send_piece(struct range_stream *s, struct kv_page *page, bool last)
         piece.count = s->total >= 0 ? s->total : s->sent + s->counted;
         piece.more = piece.count > s->sent;
     }
-    struct arena *outbound = call_get_deferred_response_arena(s->call);
+    struct arena *outbound = call_get_arena_for_deferred_encoding(s->call);
     if (outbound) {
         size_t bytes = admit_estimate_pairs_size(piece.items, piece.n, piece.keys_only);
-        call_send_deferred_message(
+        call_send_grpc_with_deferred_encoding(
             s->call, etcd_defer_range_chunk_encoding(&n->header, &piece, bytes, outbound));
     } else {
         etcd_range_piece(&n->header, &piece, &n->apply, call_message_begin(s->call));

@@ -2,7 +2,7 @@
 #include "node/call/retry_queue.h"
 #include "node/call/pipeline.h"
 
-bool retry_queue_join(struct map *queues, struct call_request *request)
+bool retry_queue_enqueue_and_check_if_first(struct map *queues, struct call_request *request)
 {
     struct call_request *first = map_get(queues, request->queue);
     if (request->queue_next)
@@ -19,7 +19,8 @@ bool retry_queue_join(struct map *queues, struct call_request *request)
     return false;
 }
 
-struct call_request *retry_queue_leave(struct map *queues, struct call_request *request)
+struct call_request *retry_queue_remove_and_get_new_head(struct map *queues,
+                                                         struct call_request *request)
 {
     struct call_request *next = request->queue_next;
     if (!next)

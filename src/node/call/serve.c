@@ -4,9 +4,9 @@
 #include <unistd.h>
 #include "node/replica/replica.h"
 
-bool conn_any_sent_this_iteration(const struct node *n)
+bool conn_any_bytes_sent_this_iteration(const struct node *n)
 {
-    return net_last_flush_sent_bytes(n->state.serve->net);
+    return net_did_last_flush_send_data(n->state.serve->net);
 }
 
 int64_t conn_count(const struct node *n)
@@ -32,7 +32,7 @@ static bool calls_step(struct node *n)
             call_finish_compactions(n);
     }
     bool more = range_stream_run(n);
-    more = export_stream_send_pending(n) || more;
+    more = export_streams_send_step(n) || more;
     return hashing_run(n) || more;
 }
 
@@ -41,8 +41,8 @@ static bool calls_run(struct node *n)
     /* `standing` lists the long-lived calls, which include the gRPC health watches. */
     if (n->state.serve->standing.n)
         call_notify_health_watchers(n);
-    bool more = chunked_range_run_pending(n);
-    return bulk_flag_eval_run_pending(n) || more;
+    bool more = chunked_range_read_step(n);
+    return bulk_flag_eval_step(n) || more;
 }
 
 static void calls_dropped(struct node *n)
@@ -176,14 +176,14 @@ static void connections_end(struct node *n)
 static bool connections_run(struct node *n)
 {
     bool more = net_flush(n->state.serve->net);
-    n->state.room = n->state.room || conn_any_sent_this_iteration(n);
+    n->state.room = n->state.room || conn_any_bytes_sent_this_iteration(n);
     call_free_ended(n);
     return more;
 }
 
 static bool connections_recall(struct node *n)
 {
-    return net_is_deferred_encoding_done(n->state.serve->net);
+    return net_threads_have_finished_encoding(n->state.serve->net);
 }
 
 static void connections_tick(struct node *n)

@@ -50,4 +50,4 @@ void call_push_work_item(struct call *call, struct work *w, const struct work_op
 void call_pop_work_item(struct call *call, struct work *w);
 /* Notifies and pops all items except the protocol handler, after the call has ended. */
 void call_pop_all_work_items(struct call *call);
-bool call_runs_until_disconnect(const struct call *call);
+bool call_is_endless_stream(const struct call *call);

@@ -112,7 +112,7 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
                              struct request *r)
 {
     struct change_author asker = { n, kv_author(n->machine.kv, b->head) };
-    struct config_callbacks world = config_make_callbacks_for_author(&asker);
+    struct config_callbacks world = config_make_author_validation_callbacks(&asker);
     struct config_write_options consent = { .judged = true,
                                             .judged_revision = kv_create_revision(b->head),
                                             .judged_author = asker.author,
@@ -169,7 +169,7 @@ static void put_state(struct node *n, const struct batch *b, enum batch_state st
                          .auth_revision = REQUEST_BY_NODE };
     next.state = state;
     next.why = why ? span_text(why) : SPAN_NONE;
-    batch_build_txn_to_store_header(&next, &n->turn, &r.txn);
+    batch_build_txn_to_store_main_record(&next, &n->turn, &r.txn);
     if (replica_propose(n, &r, NULL, 0) != ERR_OK ||
         running->ending_revision == b->head->mod_revision)
         return;

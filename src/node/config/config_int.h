@@ -87,8 +87,8 @@ struct change_author {
  * from that struct, and authorize_request_as_user from `user`. */
 enum err authorize_request_as_change_author(void *context, struct request *r);
 enum err authorize_request_as_user(void *context, struct span user, struct request *r);
-/* Returns the callbacks that validate a write on the author's behalf. They point to `a`. */
-struct config_callbacks config_make_callbacks_for_author(struct change_author *a);
+/* Returns the callbacks that validate a write on the author's behalf. They point to `author`. */
+struct config_callbacks config_make_author_validation_callbacks(struct change_author *author);
 
 /* ---- audit.c ---- */
 

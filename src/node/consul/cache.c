@@ -34,7 +34,7 @@ void consul_get_or_build_response(struct consul_query *q, const struct catalog *
     buf_open(&question, &n->alloc);
     write_cache_key(q, &question);
     struct response_cache_entry *s =
-        response_cache_acquire_entry(all, &n->alloc, buf_all(&question), state, &old);
+        response_cache_find_or_create_entry(all, &n->alloc, buf_all(&question), state, &old);
     buf_close(&question);
     if (old)
         consul_encode_catalog_response(q, c, &s->body, out);
@@ -43,7 +43,7 @@ void consul_get_or_build_response(struct consul_query *q, const struct catalog *
         *gzipped = false;
         return;
     }
-    *gzipped = response_cache_commit_entry(all, s, q->zips && !q->call.pretty);
+    *gzipped = response_cache_finish_and_gzip_entry(all, s, q->zips && !q->call.pretty);
     *out = (struct http_answer){ .status = 200, .body = buf_all(*gzipped ? &s->zipped : &s->body) };
     http_answer_add_header(out, "content-type", SPAN("application/json"));
     if (q->call.cached)

@@ -25,7 +25,7 @@ static struct span prefix_of(const struct node *n)
     return prefix;
 }
 
-bool consul_validate_config_prefix(const struct node *n)
+bool consul_validate_config_prefix_option(const struct node *n)
 {
     struct span prefix = prefix_of(n);
     if (!n->params.consul_config_prefix[0] ||

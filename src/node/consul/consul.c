@@ -56,7 +56,7 @@ static bool may_read(void *context, struct span ns, struct span service)
 static bool may_read_record(void *context, struct span key)
 {
     const struct consul_query *q = context;
-    return call_is_item_allowed(&q->request, call_acl_resource_for_key(CALL_READ, key));
+    return call_may_access_list_item(&q->request, call_acl_resource_for_key(CALL_READ, key));
 }
 
 enum err consul_reserve_memory(void *query, size_t bytes)
@@ -204,7 +204,7 @@ static void respond_from_catalog(struct consul_query *q, const struct catalog *c
 bool consul_query_result_has_changed(const struct consul_query *q, const struct catalog *c)
 {
     if (q->call.kind == CONSUL_KEYS)
-        return consul_keys_have_changed(q);
+        return consul_keys_changed_since_query_index(q);
     return c && (q->call.kind != CONSUL_STATE || index_for_client(q, c) != q->call.index);
 }
 
@@ -231,7 +231,7 @@ static void read_catalog(struct consul_query *q, const struct catalog *c)
         q->call.wait_ms + q->call.wait_ms / 16 *
                               (int64_t)(prng_below(&q->owner->node->state.consul->prng, 256)) / 256;
     if (behind)
-        wait_ms = consul_remaining_catch_up_wait_ms(q);
+        wait_ms = consul_remaining_wait_for_client_index_ms(q);
     if (!q->call.blocks || q->request.timed_out || (behind ? wait_ms <= 0 : index != q->call.index))
         respond_from_catalog(q, c);
     else
@@ -273,7 +273,7 @@ static struct span select_readable(struct consul_query *q, struct span list)
     struct arena *arena = &q->owner->arena;
     struct buf b;
     if (!q->request.auth_enabled ||
-        call_is_item_allowed(
+        call_may_access_list_item(
             &q->request,
             call_acl_resource_for_prefix(CALL_READ, SPAN(CATALOG_SERVICES CATALOG_NS "/"), arena)))
         return SPAN("*");
@@ -759,12 +759,12 @@ static bool open(struct node *n)
     consul_blocking_queries_open(n, &d->waits);
     consul_session_checks_open(n, &d->session_checks);
     n->state.consul = d;
-    return consul_validate_config_prefix(n);
+    return consul_validate_config_prefix_option(n);
 }
 
 static bool begin(struct node *n)
 {
-    consul_clear_recent_key_changes(n);
+    consul_reset_key_change_tracking(n);
     return true;
 }
 
@@ -787,9 +787,9 @@ static void changed(struct node *n, const struct machine_done *d)
 
 static bool turn(struct node *n)
 {
-    bool more = consul_sessions_release_locks(n);
-    more = consul_session_checks_evaluate(n) || more;
-    return consul_resume_due_queries(n) || more;
+    bool more = consul_release_ended_session_locks_step(n);
+    more = consul_evaluate_session_health_checks_step(n) || more;
+    return consul_resume_blocking_queries_step(n) || more;
 }
 
 static void installed(struct node *n)

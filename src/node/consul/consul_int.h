@@ -106,7 +106,7 @@ struct consul_blocking_queries {
     int64_t gone_since; /* The ring buffer `gone` holds every deletion after this revision. */
     int64_t newest_key; /* The revision of the last change of a Consul key. */
     /* The store's revision when a checkpoint was last loaded; see
-     * consul_clear_recent_key_changes. */
+     * consul_reset_key_change_tracking. */
     int64_t loaded;
 };
 
@@ -118,12 +118,12 @@ void consul_suspend_blocking_query(struct consul_query *q, enum consul_topic_kin
 int64_t consul_remaining_wait_ms(struct consul_query *q);
 /* Returns how much longer the query may wait for this member to reach the client's index. A query
  * uses either this function or consul_remaining_wait_ms, never both. */
-int64_t consul_remaining_catch_up_wait_ms(struct consul_query *q);
+int64_t consul_remaining_wait_for_client_index_ms(struct consul_query *q);
 /* Forgets which keys have changed recently; call it after loading a checkpoint. Blocking queries
  * then assume that any key may have changed up to the checkpoint's revision. This is necessary
  * because a checkpoint does not show which keys were deleted, or which writes a restore has
  * undone. */
-void consul_clear_recent_key_changes(struct node *n);
+void consul_reset_key_change_tracking(struct node *n);
 /* True if `key` was deleted after revision `since`. Unless `kind` is CONSUL_OF_KEY, `key` is a
  * prefix and any deletion under it counts. Also returns true if the record of recent deletions does
  * not reach back to `since`. */
@@ -132,8 +132,8 @@ bool consul_key_may_have_been_deleted_since(struct node *n, enum consul_topic_ki
 /* Returns an upper bound on the revision of the last change to any Consul key. */
 int64_t consul_newest_key_revision(struct node *n);
 void consul_unregister_blocking_query(struct consul_query *q);
-void consul_blocking_queries_open(struct node *n, struct consul_blocking_queries *w);
-void consul_blocking_queries_close(struct node *n, struct consul_blocking_queries *w);
+void consul_blocking_queries_open(struct node *n, struct consul_blocking_queries *queries);
+void consul_blocking_queries_close(struct node *n, struct consul_blocking_queries *queries);
 void consul_blocking_queries_on_applied(struct node *n, const struct machine_done *d);
 /* Wakes the queries affected by the last change of `c`, which may be a copy of another region's
  * catalog. */
@@ -145,7 +145,7 @@ const struct catalog *consul_get_catalog_for_query(const struct consul_query *q)
 void consul_wake_queries_on_acl_change(struct node *n);
 /* Makes all blocked queries respond, a few in each loop iteration. */
 void consul_wake_all_queries(struct node *n);
-bool consul_resume_due_queries(struct node *n);
+bool consul_resume_blocking_queries_step(struct node *n);
 
 /* ---- cache.c ---- */
 
@@ -203,7 +203,7 @@ void consul_handle_catalog_write(struct call *call); /* handles catalog/register
 /* Sets the resources and consistency in q->request. */
 void consul_keys_set_acl_resources(struct consul_query *q);
 void consul_keys_handle_request(struct consul_query *q);
-bool consul_keys_have_changed(const struct consul_query *q);
+bool consul_keys_changed_since_query_index(const struct consul_query *q);
 
 /* Keeps the first `limit` keys that the caller may read. */
 void consul_keep_only_readable_keys(struct consul_query *q, struct kv_range_result *found,
@@ -218,7 +218,7 @@ void consul_propose(struct consul_query *q, struct request *r,
 /* ---- configs.c: resolved configs below --consul-config-prefix ---- */
 
 /* Validates --consul-config-prefix, and logs the reason if it is invalid. */
-bool consul_validate_config_prefix(const struct node *n);
+bool consul_validate_config_prefix_option(const struct node *n);
 /* If the query reads keys under --consul-config-prefix, submits or answers it and returns true. */
 bool consul_try_handle_config_read(struct consul_query *q);
 /* True if the write or transaction has an operation on a key under --consul-config-prefix. */
@@ -240,22 +240,22 @@ void consul_execute_prepared_query(struct consul_query *q, const struct catalog 
 /* ---- sessions.c: the leader's cleanup after a session ends ---- */
 
 void consul_sessions_on_applied(struct node *n, const struct machine_done *d);
-bool consul_sessions_release_locks(struct node *n);
+bool consul_release_ended_session_locks_step(struct node *n);
 void consul_sessions_close(struct node *n, struct consul_sessions *s);
 
 /* ---- session_checks.c ---- */
 
-void consul_session_checks_open(struct node *n, struct consul_session_checks *x);
+void consul_session_checks_open(struct node *n, struct consul_session_checks *checks);
 void consul_session_checks_close(struct node *n);
 void consul_session_checks_rebuild(struct node *n);
 void consul_session_checks_on_applied(struct node *n, const struct machine_done *d);
-bool consul_session_checks_evaluate(struct node *n);
+bool consul_evaluate_session_health_checks_step(struct node *n);
 void consul_session_checks_tick(struct node *n);
 /* Finds a check that a session names, as catalog_find_instance_by_check_id does. The agent may be
  * NULL. */
-const struct catalog_instance *consul_find_session_check(struct node *n,
-                                                         const struct catalog_agent *a,
-                                                         struct span id, size_t *check_index,
-                                                         struct arena *arena);
+const struct catalog_instance *
+consul_find_instance_by_session_check_id(struct node *n, const struct catalog_agent *a,
+                                         struct span check_id, size_t *check_index,
+                                         struct arena *arena);
 /* Returns the lease of some session of the node, or 0 if it has none. */
-int64_t consul_find_session_lease_for_node(struct node *n, struct span agent);
+int64_t consul_find_any_session_lease_of_agent(struct node *n, struct span agent);

@@ -57,8 +57,9 @@ static bool may_write_instances(struct call *call)
     const struct catalog_agent *a = agent_of(call);
     for (uint32_t i = 0; a && i < a->instances.n; i++) {
         const struct kv_version *record = a->instances.items[i]->record;
-        if (record && !call_is_item_allowed(&consul_of(call)->request,
-                                            call_acl_resource_for_key(CALL_PUT, kv_key(record))))
+        if (record &&
+            !call_may_access_list_item(&consul_of(call)->request,
+                                       call_acl_resource_for_key(CALL_PUT, kv_key(record))))
             return false;
     }
     return true;
@@ -70,8 +71,8 @@ static bool may_remove_node(struct call *call)
 {
     const struct catalog_agent *a = agent_of(call);
     const struct kv_version *own = a && a->itself ? a->itself->record : NULL;
-    return (!own || call_is_item_allowed(&consul_of(call)->request,
-                                         call_acl_resource_for_key(CALL_PUT, kv_key(own)))) &&
+    return (!own || call_may_access_list_item(&consul_of(call)->request,
+                                              call_acl_resource_for_key(CALL_PUT, kv_key(own)))) &&
            may_write_instances(call);
 }
 
@@ -140,7 +141,7 @@ static bool may_write_node(struct call *call)
     struct span key =
         catalog_build_key(CATALOG_SERVICES, catalog_escape_name(q->call.name_space, turn),
                           SPAN_NONE, q->entering->agent, SPAN_NONE, turn);
-    return call_is_item_allowed(&q->request, call_acl_resource_for_key(CALL_PUT, key));
+    return call_may_access_list_item(&q->request, call_acl_resource_for_key(CALL_PUT, key));
 }
 
 /* SkipNodeUpdate leaves an existing node alone. A new one is still created if the caller is allowed
@@ -232,7 +233,7 @@ static bool may_follow(struct call *call, const struct catalog_instance *i, stru
     const struct consul_query *q = consul_of(call);
     struct call_resource instance = call_acl_resource_for_key(CALL_PUT, kv_key(i->record));
     const struct catalog_instance *node = i->agent->itself;
-    if (!call_is_item_allowed(&q->request, instance))
+    if (!call_may_access_list_item(&q->request, instance))
         return false;
     if (!node || !node->record || span_equal(address, q->call.entry->facts.address))
         return true;
@@ -356,7 +357,7 @@ static void end_next_session(struct consul_query *q, const struct reply *reply)
     struct catalog_address ip;
     (void)reply;
     if (catalog_parse_address(q->entering->agent, &ip))
-        r.lease.id = consul_find_session_lease_for_node(q->owner->node, q->entering->agent);
+        r.lease.id = consul_find_any_session_lease_of_agent(q->owner->node, q->entering->agent);
     if (!r.lease.id || r.lease.id == q->entering->revoked) {
         remove_next(q->owner, ERR_OK);
     } else if (!may_write_node(q->owner)) {
@@ -437,14 +438,14 @@ static bool may_put(struct call *call, struct span id, const struct catalog_reco
     const struct catalog_instance *i = a ? catalog_find_instance(a, id) : NULL;
     struct catalog_write w = make_write(call, CATALOG_PUT, id);
     if (i && i->record &&
-        !call_is_item_allowed(request, call_acl_resource_for_key(CALL_PUT, kv_key(i->record))))
+        !call_may_access_list_item(request, call_acl_resource_for_key(CALL_PUT, kv_key(i->record))))
         return false;
     if (!record)
         return true;
     w.record = record;
     struct catalog_key_parts p =
         catalog_key_parts_for_write(registry_catalog(call->node), &w, turn);
-    return call_is_item_allowed(
+    return call_may_access_list_item(
         request,
         call_acl_resource_for_key(
             CALL_PUT, catalog_build_key(CATALOG_SERVICES, p.ns, p.service, p.agent, p.id, turn)));

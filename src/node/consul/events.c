@@ -164,8 +164,8 @@ static void respond_with_events(struct consul_query *q, const struct kv_range_re
     buf_open(&b, &q->owner->node->alloc);
     buf_u8(&b, '[');
     for (size_t i = found->n; i-- > 0;) {
-        if (!consul_event_is_valid(kv_value(found->items[i]), name_in_key(kv_key(found->items[i])),
-                                   b.alloc))
+        if (!consul_is_valid_event_with_name(kv_value(found->items[i]),
+                                             name_in_key(kv_key(found->items[i])), b.alloc))
             continue;
         buf_text(&b, b.len > 1 ? "," : "");
         buf_span(&b, kv_value(found->items[i]));
@@ -181,7 +181,7 @@ void consul_list_events(struct consul_query *q)
 {
     struct kv_range_result found;
     struct span root = q->resource.key;
-    bool filtered = !call_is_item_allowed(
+    bool filtered = !call_may_access_list_item(
         &q->request, call_acl_resource_for_prefix(CALL_READ, root, &q->owner->node->turn));
     enum err e = read_newest(q, root, filtered ? 0 : LISTED_MAX, &found);
     if (e != ERR_OK) {

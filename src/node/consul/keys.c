@@ -21,8 +21,8 @@ void consul_keep_only_readable_keys(struct consul_query *q, struct kv_range_resu
 {
     size_t kept = 0;
     for (size_t i = 0; i < found->n && kept < limit; i++)
-        if (call_is_item_allowed(&q->request,
-                                 call_acl_resource_for_key(CALL_READ, kv_key(found->items[i]))))
+        if (call_may_access_list_item(
+                &q->request, call_acl_resource_for_key(CALL_READ, kv_key(found->items[i]))))
             found->items[kept++] = found->items[i];
     found->n = kept;
 }
@@ -78,7 +78,7 @@ static bool any_key_is_newer(const struct consul_query *q)
     return q->call.index < (uint64_t)consul_newest_key_revision(q->owner->node);
 }
 
-bool consul_keys_have_changed(const struct consul_query *q)
+bool consul_keys_changed_since_query_index(const struct consul_query *q)
 {
     if (q->call.op == CONSUL_EVENT_LIST)
         /* This function does not examine user events. Return true, so that a query for events runs
@@ -251,7 +251,8 @@ static void respond_to_read(struct consul_query *q)
         return;
     }
     bool ahead = q->call.index > (uint64_t)kv_revision(q->owner->node->machine.kv);
-    bool same = q->request.timed_out && q->call.blocks && !ahead && !consul_keys_have_changed(q);
+    bool same = q->request.timed_out && q->call.blocks && !ahead &&
+                !consul_keys_changed_since_query_index(q);
     uint64_t index = same ? q->call.index : index_of(q);
     if (!is_session_query(q) && q->call.recurse && !q->call.keys &&
         admit_estimate_pairs_size(found.items, found.n, false) > LARGE_TREE_BYTES) {
@@ -275,9 +276,9 @@ static void read_keys(struct consul_query *q)
 {
     struct node *n = q->owner->node;
     bool ahead = q->call.index > (uint64_t)kv_revision(n->machine.kv);
-    int64_t wait_ms = ahead ? consul_remaining_catch_up_wait_ms(q) : q->call.wait_ms;
+    int64_t wait_ms = ahead ? consul_remaining_wait_for_client_index_ms(q) : q->call.wait_ms;
     if (!q->call.blocks || q->request.timed_out ||
-        (ahead ? wait_ms <= 0 : consul_keys_have_changed(q)) || is_stale_miss(q))
+        (ahead ? wait_ms <= 0 : consul_keys_changed_since_query_index(q)) || is_stale_miss(q))
         respond_to_read(q);
     else
         consul_suspend_blocking_query(q, is_tree(q) ? CONSUL_OF_TREE : CONSUL_OF_KEY, SPAN_NONE,
@@ -423,7 +424,8 @@ static enum check_state_kind check_state(struct consul_query *q, struct span id)
     const struct catalog *c = registry_catalog(n);
     const struct catalog_agent *a =
         c ? catalog_find_agent(c, SPAN(CATALOG_NS), q->session.agent) : NULL;
-    const struct catalog_instance *i = consul_find_session_check(n, a, id, &at, &n->turn);
+    const struct catalog_instance *i =
+        consul_find_instance_by_session_check_id(n, a, id, &at, &n->turn);
     /* A node that has no stored "serfHealth" check is normally treated as healthy. That does not
      * apply when a `confman agent` creates a session for its own node. The check must then exist,
      * because its failure is what ends the session when the host dies. */
@@ -586,8 +588,9 @@ static bool may_control_session(const struct consul_query *q)
 {
     struct span owner = session_owner(q);
     return !owner.len || span_equal(owner, q->request.user) ||
-           call_is_item_allowed(&q->request, call_acl_resource_for_prefix(
-                                                 CALL_DELETE, SPAN("confman/"), &q->owner->arena));
+           call_may_access_list_item(
+               &q->request,
+               call_acl_resource_for_prefix(CALL_DELETE, SPAN("confman/"), &q->owner->arena));
 }
 
 static void renew_or_destroy_session(struct consul_query *q)

@@ -198,15 +198,15 @@ void consul_session_checks_on_applied(struct node *n, const struct machine_done 
 /* CONSUL_HOST_CHECK, the node's heartbeat, matches only a check of the node itself. Earlier
  * releases let a service's check use that ID, and permission to write a service must not give
  * control over the node's sessions. */
-const struct catalog_instance *consul_find_session_check(struct node *n,
-                                                         const struct catalog_agent *a,
-                                                         struct span id, size_t *check_index,
-                                                         struct arena *arena)
+const struct catalog_instance *
+consul_find_instance_by_session_check_id(struct node *n, const struct catalog_agent *a,
+                                         struct span check_id, size_t *check_index,
+                                         struct arena *arena)
 {
     const struct catalog_instance *i =
-        a ? catalog_find_instance_by_check_id(registry_catalog(n), a, id, check_index, arena)
+        a ? catalog_find_instance_by_check_id(registry_catalog(n), a, check_id, check_index, arena)
           : NULL;
-    return i && i->service && span_is(id, CONSUL_HOST_CHECK) ? NULL : i;
+    return i && i->service && span_is(check_id, CONSUL_HOST_CHECK) ? NULL : i;
 }
 
 static bool has_failed(struct node *n, const struct session_check *c)
@@ -222,14 +222,14 @@ static bool has_failed(struct node *n, const struct session_check *c)
         return !a && !catalog_parse_address(c->agent, &address);
     arena_reset(&index_of(n)->scratch);
     const struct catalog_instance *i =
-        consul_find_session_check(n, a, c->id, &at, &index_of(n)->scratch);
+        consul_find_instance_by_session_check_id(n, a, c->id, &at, &index_of(n)->scratch);
     /* A missing check counts as failed, except for a node heartbeat check that never existed. */
     if (!i)
         return c->was_stored || !span_is(c->id, CONSUL_HOST_CHECK);
     return catalog_get_check_status(i, at) == CATALOG_CRITICAL;
 }
 
-int64_t consul_find_session_lease_for_node(struct node *n, struct span agent)
+int64_t consul_find_any_session_lease_of_agent(struct node *n, struct span agent)
 {
     while (index_of(n)->cursor.len)
         rebuild_step(n);
@@ -268,7 +268,7 @@ static void evaluate(struct node *n, uint64_t key)
         revoke_leases(n, c);
 }
 
-bool consul_session_checks_evaluate(struct node *n)
+bool consul_evaluate_session_health_checks_step(struct node *n)
 {
     struct consul_session_checks *x = index_of(n);
     if (!registry_catalog(n))
@@ -292,12 +292,12 @@ void consul_session_checks_tick(struct node *n)
 
 /* ---- life cycle ---- */
 
-void consul_session_checks_open(struct node *n, struct consul_session_checks *x)
+void consul_session_checks_open(struct node *n, struct consul_session_checks *checks)
 {
-    map_open(&x->checks, &n->alloc);
-    arena_open(&x->scratch, &n->alloc);
-    buf_open(&x->cursor, &n->alloc);
-    buf_text(&x->cursor, COORDINATE_SESSIONS);
+    map_open(&checks->checks, &n->alloc);
+    arena_open(&checks->scratch, &n->alloc);
+    buf_open(&checks->cursor, &n->alloc);
+    buf_text(&checks->cursor, COORDINATE_SESSIONS);
 }
 
 void consul_session_checks_close(struct node *n)

@@ -25,7 +25,7 @@ static bool needs_cleanup(struct node *n, struct span deleted, struct span *key)
     if (!span_starts(deleted, keys))
         return consul_kv_parse_lock_key(deleted, &session, key);
     *key = span_from(deleted, keys.len);
-    return key->len && consul_kv_meta_is_orphaned(n->machine.kv, *key, &n->turn);
+    return key->len && consul_kv_deleted_key_left_metadata(n->machine.kv, *key, &n->turn);
 }
 
 void consul_sessions_on_applied(struct node *n, const struct machine_done *d)
@@ -71,7 +71,7 @@ static void release(struct node *n, struct span key)
     (void)!replica_propose(n, &r, NULL, 0);
 }
 
-bool consul_sessions_release_locks(struct node *n)
+bool consul_release_ended_session_locks_step(struct node *n)
 {
     struct consul_sessions *s = sessions_of(n);
     for (int i = 0; i < RELEASES_PER_ITERATION && s->released.n; i++) {

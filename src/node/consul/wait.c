@@ -114,7 +114,7 @@ int64_t consul_remaining_wait_ms(struct consul_query *q)
     return remaining_ms(q, q->call.wait_ms);
 }
 
-int64_t consul_remaining_catch_up_wait_ms(struct consul_query *q)
+int64_t consul_remaining_wait_for_client_index_ms(struct consul_query *q)
 {
     return remaining_ms(q, CONSUL_CATCH_UP_MS);
 }
@@ -144,7 +144,7 @@ static void clear_deletions(struct node *n)
     }
 }
 
-void consul_clear_recent_key_changes(struct node *n)
+void consul_reset_key_change_tracking(struct node *n)
 {
     struct consul_blocking_queries *w = waits_of(n);
     clear_deletions(n);
@@ -218,7 +218,7 @@ void consul_wake_affected_queries(struct node *n, const struct catalog *c)
     /* Get the services and nodes that the last change affected. The list is already up to date,
      * because the registry subsystem handles each change before the Consul subsystem does. */
     const struct catalog_invalidated_query *list;
-    size_t count = catalog_get_invalidated_queries(c, &list);
+    size_t count = catalog_get_blocking_queries_to_wake(c, &list);
     for (size_t i = 0; i < count; i++) {
         if (list[i].service.len)
             wake_topic(n, CONSUL_OF_SERVICE, list[i].ns, list[i].service);
@@ -249,7 +249,7 @@ void consul_blocking_queries_on_applied(struct node *n, const struct machine_don
 void consul_wake_all_queries(struct node *n)
 {
     struct consul_blocking_queries *w = waits_of(n);
-    consul_clear_recent_key_changes(n);
+    consul_reset_key_change_tracking(n);
     for (size_t i = 0; i < w->topics.cap; i++) {
         struct consul_topic *t = w->topics.slots[i].value;
         for (struct consul_query *q = t ? t->first : NULL; q; q = q->next)
@@ -307,7 +307,7 @@ static bool wake_one(struct consul_topic *t)
     return true;
 }
 
-bool consul_resume_due_queries(struct node *n)
+bool consul_resume_blocking_queries_step(struct node *n)
 {
     struct consul_blocking_queries *w = waits_of(n);
     if (!w->due || !registry_catalog(n))
@@ -329,15 +329,15 @@ bool consul_resume_due_queries(struct node *n)
     return false;
 }
 
-void consul_blocking_queries_open(struct node *n, struct consul_blocking_queries *w)
+void consul_blocking_queries_open(struct node *n, struct consul_blocking_queries *queries)
 {
-    map_open(&w->topics, &n->alloc);
-    w->due_end = &w->due;
+    map_open(&queries->topics, &n->alloc);
+    queries->due_end = &queries->due;
 }
 
-void consul_blocking_queries_close(struct node *n, struct consul_blocking_queries *w)
+void consul_blocking_queries_close(struct node *n, struct consul_blocking_queries *queries)
 {
-    CHECK(!w->topics.n); /* all calls have ended, so no query can be waiting */
+    CHECK(!queries->topics.n); /* all calls have ended, so no query can be waiting */
     clear_deletions(n);
-    map_close(&w->topics);
+    map_close(&queries->topics);
 }

@@ -52,8 +52,8 @@ static bool may_read_target(struct consul_query *q, struct span id)
     const struct catalog_instance *i =
         catalog ? catalog_find_instance_for_write(catalog, &ask, &at, &n->turn) : NULL;
     return i && i->record &&
-           call_is_item_allowed(&q->request,
-                                call_acl_resource_for_key(CALL_READ, kv_key(i->record)));
+           call_may_access_list_item(&q->request,
+                                     call_acl_resource_for_key(CALL_READ, kv_key(i->record)));
 }
 
 void consul_respond_write_error(struct call *call, enum err e)

@@ -31,7 +31,8 @@ static bool exceeds_rate_limit(struct node *n)
     return n->params.rate_limit_dns && !call_admit_user(n, span_text(n->params.dns_user));
 }
 
-void dns_server_count_response(struct dns_server *d, const struct dns_zone_outcome *outcome)
+void dns_server_record_response_metrics(struct dns_server *d,
+                                        const struct dns_zone_outcome *outcome)
 {
     struct metrics *m = &d->node->metrics;
     m->dns_questions++;
@@ -80,7 +81,7 @@ size_t dns_server_answer(struct dns_server *d, const struct dns_client *client, 
         len = dns_zone_merge_recursor_reply(&d->settings, message, SPAN_NONE, udp, out, out_size,
                                             &asked);
     }
-    dns_server_count_response(d, &asked);
+    dns_server_record_response_metrics(d, &asked);
     return len;
 }
 

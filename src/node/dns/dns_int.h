@@ -72,7 +72,8 @@ struct dns_server {
 /* Writes the response to `out` and returns its length, or 0 if there is none to send now. */
 size_t dns_server_answer(struct dns_server *d, const struct dns_client *client, struct span message,
                          uint8_t *out, size_t out_size);
-void dns_server_count_response(struct dns_server *d, const struct dns_zone_outcome *outcome);
+void dns_server_record_response_metrics(struct dns_server *d,
+                                        const struct dns_zone_outcome *outcome);
 /* True if the address may send queries. Counts the query as dropped otherwise. */
 bool dns_server_is_client_allowed(struct dns_server *d, const uint8_t address[16]);
 
@@ -94,5 +95,5 @@ bool dns_forward_parse_recursors(struct dns_server *d, const char *text);
 bool dns_forward_start(struct dns_server *d, const struct dns_client *client, struct span message,
                        const uint8_t *response, const struct dns_zone_forward *forward);
 /* Call when the waiter's TCP connection has been closed. */
-void dns_forward_detach_tcp_stream(struct dns_waiter *w);
+void dns_forward_on_tcp_client_closed(struct dns_waiter *w);
 void dns_forward_cancel_all(struct dns_server *d); /* call after closing the streams */

@@ -83,7 +83,7 @@ static void respond(struct dns_server *d, const struct dns_waiter *w, struct spa
     size_t len = dns_zone_merge_recursor_reply(&d->settings, span_of(w->bytes, w->query_len), reply,
                                                w->udp != NULL, room,
                                                w->udp ? UDP_OUT_BYTES : DNS_TCP_BYTES, &outcome);
-    dns_server_count_response(d, &outcome);
+    dns_server_record_response_metrics(d, &outcome);
     d->node->metrics.dns_forward_failures += !reply.len;
     if (w->udp)
         d->node->metrics.dns_unsent += !udp_send_to(w->udp, &w->sender, span_of(room, len));
@@ -112,7 +112,7 @@ static void finish(struct dns_exchange *x, struct span reply)
     mem_free(&d->node->alloc, x, sizeof(*x));
 }
 
-void dns_forward_detach_tcp_stream(struct dns_waiter *w)
+void dns_forward_on_tcp_client_closed(struct dns_waiter *w)
 {
     w->stream = NULL;
 }

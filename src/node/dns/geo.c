@@ -68,7 +68,7 @@ static bool add_network(void *map, const uint8_t address[16], unsigned bits, con
 {
     struct geo_network n = { .bits = (uint8_t)bits };
     memcpy(n.bytes, address, sizeof(n.bytes));
-    return geo_add_database_network(map, &n, country, continent);
+    return geo_add_network_from_geoip_database(map, &n, country, continent);
 }
 
 static bool compile(struct geo_files *g, struct buf *bytes, struct buf *room)
@@ -136,7 +136,7 @@ static void on_loaded(struct job *job)
 
 static uint64_t version_of(const struct params *p)
 {
-    return geoip_file_change_stamp(p->geo_map) ^ geoip_file_change_stamp(p->geo_database);
+    return geoip_hash_file_metadata(p->geo_map) ^ geoip_hash_file_metadata(p->geo_database);
 }
 
 /* A file is read only after it has been unchanged for a second, to avoid reading it in the middle

@@ -136,11 +136,11 @@ static void gather(struct node *n, struct buf *out)
     }
 }
 
-bool geo_add_measurements_to_map(const struct geo_rtt_collector *l, struct geo *map,
+bool geo_add_measurements_to_map(const struct geo_rtt_collector *collector, struct geo *map,
                                  struct alloc *alloc)
 {
     VEC(struct sighting) all = { 0 };
-    struct span in = buf_all(&l->published), value, network;
+    struct span in = buf_all(&collector->published), value, network;
     struct sighting s;
     bool good = true;
     while (span_sized(&in, REGION_NAME_MAX, &s.region) && span_sized(&in, SIZE_MAX, &value))
@@ -157,7 +157,7 @@ bool geo_add_measurements_to_map(const struct geo_rtt_collector *l, struct geo *
         for (count = 0; i + count < all.n && !memcmp(all.items[i + count].network, n.bytes, 16);
              count++)
             names[count] = all.items[i + count].region;
-        good = geo_add_measured_network(map, &n, names, count);
+        good = geo_add_rtt_measured_client_network(map, &n, names, count);
     }
     mem_free(alloc, names, (all.n + 1) * sizeof(*names));
     VEC_CLOSE(&all, alloc);
@@ -166,27 +166,27 @@ bool geo_add_measurements_to_map(const struct geo_rtt_collector *l, struct geo *
 
 /* ---- lifecycle ---- */
 
-void geo_rtt_collector_open(struct geo_rtt_collector *l, struct node *n)
+void geo_rtt_collector_open(struct geo_rtt_collector *collector, struct node *n)
 {
-    *l = (struct geo_rtt_collector){ .node = n };
-    buf_open(&l->published, &n->alloc);
+    *collector = (struct geo_rtt_collector){ .node = n };
+    buf_open(&collector->published, &n->alloc);
 }
 
-void geo_rtt_collector_close(struct geo_rtt_collector *l)
+void geo_rtt_collector_close(struct geo_rtt_collector *collector)
 {
-    VEC_CLOSE(&l->measured, &l->node->alloc);
-    buf_close(&l->published);
+    VEC_CLOSE(&collector->measured, &collector->node->alloc);
+    buf_close(&collector->published);
 }
 
-bool geo_rtt_collector_tick(struct geo_rtt_collector *l)
+bool geo_rtt_collector_tick(struct geo_rtt_collector *collector)
 {
-    struct node *n = l->node;
-    conn_each_socket(n, SAMPLES_PER_SECOND, sample, l);
-    if (!registry_remote_catalogs(n) || loop_now_ms(n->loop) < l->publish_ms)
+    struct node *n = collector->node;
+    conn_each_socket(n, SAMPLES_PER_SECOND, sample, collector);
+    if (!registry_remote_catalogs(n) || loop_now_ms(n->loop) < collector->publish_ms)
         return false;
-    uint64_t before = hash_bytes(buf_all(&l->published), 1);
-    l->publish_ms = loop_now_ms(n->loop) + PUBLISH_MS;
-    publish(l);
-    gather(n, &l->published);
-    return hash_bytes(buf_all(&l->published), 1) != before;
+    uint64_t before = hash_bytes(buf_all(&collector->published), 1);
+    collector->publish_ms = loop_now_ms(n->loop) + PUBLISH_MS;
+    publish(collector);
+    gather(n, &collector->published);
+    return hash_bytes(buf_all(&collector->published), 1) != before;
 }

@@ -16,10 +16,11 @@ struct geo_rtt_collector {
     struct buf published; /* the measurements of all regions */
 };
 
-void geo_rtt_collector_open(struct geo_rtt_collector *l, struct node *n);
-void geo_rtt_collector_close(struct geo_rtt_collector *l);
-bool geo_rtt_collector_tick(struct geo_rtt_collector *l); /* true if there are new measurements */
+void geo_rtt_collector_open(struct geo_rtt_collector *collector, struct node *n);
+void geo_rtt_collector_close(struct geo_rtt_collector *collector);
+/* True if there are new measurements. */
+bool geo_rtt_collector_tick(struct geo_rtt_collector *collector);
 /* Adds the measurements to the map. May run on any thread, but not concurrently with
  * geo_rtt_collector_tick. Returns false if the map is full. */
-bool geo_add_measurements_to_map(const struct geo_rtt_collector *l, struct geo *map,
+bool geo_add_measurements_to_map(const struct geo_rtt_collector *collector, struct geo *map,
                                  struct alloc *alloc);

@@ -8,7 +8,7 @@ static void close_stream(struct dns_stream *s)
 {
     struct dns_server *d = s->server;
     if (s->waiter)
-        dns_forward_detach_tcp_stream(s->waiter);
+        dns_forward_on_tcp_client_closed(s->waiter);
     loop_unwatch(d->node->loop, s->fd);
     tcp_close(s->fd);
     buf_close(&s->out);

@@ -257,7 +257,7 @@ static void ask_members(struct survey *s)
 
 static bool may_read(struct survey *s, enum keys_prefix_id prefix)
 {
-    return call_is_item_allowed(
+    return call_may_access_list_item(
         &s->request,
         call_acl_resource_for_prefix(CALL_READ, keys_prefix(prefix), &s->request.call->arena));
 }
@@ -380,7 +380,7 @@ static void respond(struct survey *s)
     c->self_refuses_writes = replica_is_too_full_for_writes(n);
     c->quorum_confirmed = read_barrier_has_passed(n, s->barrier);
     c->change_pending = reconfigure_is_pending(n);
-    c->managed_ttl_s = doctor_managed_cert_ttl_s(n);
+    c->managed_ttl_s = doctor_auto_renewed_cert_lifetime_s(n);
     c->version = n->machine.level;
     c->clock = replica_clock_state(n);
     c->revision = kv_revision(n->machine.kv);
@@ -395,7 +395,7 @@ static void respond(struct survey *s)
     struct jsonw *w = http_begin_json_response(&call->arena);
     doctor_write_report(&report, w);
     http_finish_json_response(w, 200, &call->arena, &answer);
-    call_detach_request(&s->request);
+    call_detach_request_without_response(&s->request);
     call_answer_http(call, &answer);
 }
 
@@ -426,7 +426,7 @@ static void end_survey(struct call_request *request)
 
 static void refused(struct call_request *request, enum err e)
 {
-    call_detach_request(request);
+    call_detach_request_without_response(request);
     call_end(request->call, e);
 }
 

@@ -83,7 +83,7 @@ const struct doctor_sink *doctor_list_sinks(struct node *n, struct arena *arena,
     return sinks;
 }
 
-int64_t doctor_managed_cert_ttl_s(const struct node *n)
+int64_t doctor_auto_renewed_cert_lifetime_s(const struct node *n)
 {
     struct span dir = span_text(n->params.managed_tls_dir);
     bool managed = dir.len && span_starts(span_text(n->params.peer_cert_file), dir);
@@ -104,7 +104,8 @@ static void warn_of_expiry(struct node *n, struct facts_history *h)
     for (int i = 0; i < DOCTOR_CERTIFICATE_KINDS; i++) {
         char end[RFC3339_BYTES];
         int64_t end_s = all[i].end_s;
-        if (!doctor_certificate_expires_soon(&f, end_s, now_s, doctor_managed_cert_ttl_s(n)) ||
+        if (!doctor_certificate_expires_soon(&f, end_s, now_s,
+                                             doctor_auto_renewed_cert_lifetime_s(n)) ||
             (end_s == h->warned[i].end_s && now_ms - h->warned[i].at_ms < WARNING_INTERVAL_MS))
             continue;
         h->warned[i].end_s = end_s;

@@ -24,4 +24,4 @@ void doctor_collect_facts(struct node *n, const struct facts_history *h, struct 
                           struct peer_tls_fault *tls_error);
 const struct doctor_sink *doctor_list_sinks(struct node *n, struct arena *arena, size_t *count);
 /* Returns the lifetime of the peer certificate if the member renews it by itself, or else 0. */
-int64_t doctor_managed_cert_ttl_s(const struct node *n);
+int64_t doctor_auto_renewed_cert_lifetime_s(const struct node *n);

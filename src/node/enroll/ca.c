@@ -178,7 +178,8 @@ static bool read_region_report(struct node *n, const struct region_info *region,
     const struct kv_version *v =
         kv_get(n->machine.kv, enroll_build_store_key(n, KEYS_CLUSTER_REGION, region->name), 0);
     struct enroll_region_report report;
-    if (!v || !enroll_decode_region_report(kv_value(v), &report) || report.origin != region->origin)
+    if (!v || !enroll_decode_region_cert_report(kv_value(v), &report) ||
+        report.origin != region->origin)
         return false;
     *ca_fingerprint = report.ca_fingerprint;
     return true;
@@ -229,7 +230,7 @@ static const char *find_outdated_machine(struct node *n, struct span fingerprint
                                 "start, unseal or remove it, or see confman doctor",
                                 (unsigned long long)m->id, SPAN_ARG(m->info.name));
     for (size_t i = 0; i < admissions.n; i++)
-        if (enroll_read_admitted_member(n, admissions.items[i], &a))
+        if (enroll_decode_unexpired_member_admission(n, admissions.items[i], &a))
             return arena_format(&n->turn,
                                 "%.*s has joined but has not started; start it, or run confman "
                                 "join-token revoke %.*s",
@@ -294,7 +295,7 @@ static char *list_known_hosts(struct node *n, struct arena *arena)
         enroll_append_hosts_from_addresses(m->info.client_url, arena, &b);
     }
     for (size_t i = 0; i < admissions.n; i++)
-        if (enroll_read_admitted_member(n, admissions.items[i], &a))
+        if (enroll_decode_unexpired_member_admission(n, admissions.items[i], &a))
             enroll_append_hosts_from_addresses(
                 enroll_get_admitted_peer_address(admissions.items[i]), arena, &b);
     for (size_t i = 0; t && i < t->n_regions; i++)
@@ -575,7 +576,7 @@ void enroll_publish_region_ca_status(struct node *n)
     if (find_outdated_machine(n, report.ca_fingerprint))
         report.ca_fingerprint = SPAN_NONE;
     buf_open(&b, &n->alloc);
-    enroll_encode_region_report(&report, &b);
+    enroll_encode_region_cert_report(&report, &b);
     if (stored && span_equal(kv_value(stored), buf_all(&b))) {
         buf_close(&b);
         return;

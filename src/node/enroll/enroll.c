@@ -110,7 +110,7 @@ static void on_tick(struct node *n)
 {
     if (n->state.stopping)
         return;
-    enroll_reconcile_regions(n);
+    enroll_update_region_table_and_ca_status(n);
     if (!n->params.managed_tls_dir[0])
         return;
     enroll_renew_cert_if_due(n);

@@ -129,8 +129,8 @@ enum err enroll_verify_token(struct enroll_call *c, struct enroll_stored_token *
 
 /* Decodes an admission, the record that allows a machine to become a member after `confman join`.
  * Returns false if v is NULL, damaged or expired. */
-bool enroll_read_admitted_member(const struct node *n, const struct kv_version *v,
-                                 struct enroll_admission *out);
+bool enroll_decode_unexpired_member_admission(const struct node *n, const struct kv_version *v,
+                                              struct enroll_admission *out);
 struct span enroll_get_admitted_peer_address(const struct kv_version *admission);
 enum err enroll_handle_join(struct enroll_call *c);
 /* Called when a new server at `peer_url` asks to join. The callback type member_admission describes
@@ -147,13 +147,13 @@ enum err enroll_check_new_region(struct enroll_call *c, struct span name,
                                  struct span peer) MUST_CHECK;
 /* Decodes the record that allows a new region to join, even if it has expired. Returns false for
  * any other kind of record. */
-bool enroll_read_admitted_region(const struct kv_version *v, struct enroll_admission *out);
+bool enroll_decode_region_admission(const struct kv_version *v, struct enroll_admission *out);
 /* True while this region has a pending proposal to add a region with this address to the region
  * table. */
 bool enroll_is_region_add_pending(const struct node *n, struct span peer);
 /* Called on each tick. On the leader, adds newly joined regions to the region table, and keeps this
  * region's addresses and CA status up to date. */
-void enroll_reconcile_regions(struct node *n);
+void enroll_update_region_table_and_ca_status(struct node *n);
 
 /* ---- renew.c ---- */
 

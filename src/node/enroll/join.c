@@ -7,8 +7,8 @@
 #include "node/enroll/enroll_int.h"
 #include "node/secrets/check.h"
 
-bool enroll_read_admitted_member(const struct node *n, const struct kv_version *v,
-                                 struct enroll_admission *out)
+bool enroll_decode_unexpired_member_admission(const struct node *n, const struct kv_version *v,
+                                              struct enroll_admission *out)
 {
     return v && enroll_decode_admitted_member(kv_value(v), out) && enroll_now_s(n) < out->until_s &&
            out->cluster == n->header.cluster_id;
@@ -136,7 +136,7 @@ static enum err check_admissions(struct enroll_call *c, const struct enroll_admi
     struct kv_range_result found = enroll_list_records(c->node, KEYS_CLUSTER_JOIN);
     struct enroll_admission a;
     for (size_t i = 0; i < found.n; i++) {
-        if (!enroll_read_admitted_member(c->node, found.items[i], &a))
+        if (!enroll_decode_unexpired_member_admission(c->node, found.items[i], &a))
             continue;
         bool same_address = span_equal(kv_key(found.items[i]), key);
         bool same_machine = span_equal(a.request_hash, own->request_hash);
@@ -378,7 +378,7 @@ const char *enroll_admit_member(struct node *n, struct span peer_url)
     struct request r = { .author = SPAN("join"), .auth_revision = REQUEST_BY_NODE };
     struct enroll_admission a;
     if (n->state.stopping || transfer_is_loading_snapshot(n) ||
-        !enroll_read_admitted_member(
+        !enroll_decode_unexpired_member_admission(
             n, kv_get(n->machine.kv, enroll_build_store_key(n, KEYS_CLUSTER_JOIN, peer_url), 0),
             &a) ||
         a.region.len)

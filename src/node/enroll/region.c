@@ -95,7 +95,7 @@ static void start_change(struct node *n, struct region_change change)
 
 /* ---- new regions ---- */
 
-bool enroll_read_admitted_region(const struct kv_version *v, struct enroll_admission *out)
+bool enroll_decode_region_admission(const struct kv_version *v, struct enroll_admission *out)
 {
     return enroll_decode_admitted_member(kv_value(v), out) && out->region.len;
 }
@@ -104,7 +104,7 @@ bool enroll_is_region_add_pending(const struct node *n, struct span peer)
 {
     const struct region_table *t = regions_current_table(n->machine.regions);
     const struct region_table *next = regions_proposed_table(n->machine.regions);
-    if (!t || !next || !regions_pending_table_ack_mask(n->machine.regions))
+    if (!t || !next || !regions_yet_to_ack_proposed_table_mask(n->machine.regions))
         return false;
     for (const struct region_info *x = next->regions; x < next->regions + next->n_regions; x++)
         if (lists_address(x, peer) && region_find_index_by_name(t, x->name) < 0)
@@ -149,7 +149,7 @@ static void advance_admission(struct node *n, const struct kv_version *v,
     if (s->task || loop_now_ms(n->loop) < s->retry_ms)
         return;
     if (next && region_find_index_by_name(next, a->region) >= 0 &&
-        regions_pending_table_ack_mask(n->machine.regions))
+        regions_yet_to_ack_proposed_table_mask(n->machine.regions))
         start_change(n, (struct region_change){ REGION_CHANGE_WITHDRAW, .name = a->region });
     else if (answers && !t)
         start_change(n, (struct region_change){ REGION_CHANGE_FOUND, .name = a->founder });
@@ -191,9 +191,9 @@ static void add_admitted_regions(struct node *n)
     struct enroll_admission a;
     for (size_t i = 0; i < found.n; i++) {
         const struct kv_version *v = found.items[(first + i) % found.n];
-        if (!enroll_read_admitted_region(v, &a))
+        if (!enroll_decode_region_admission(v, &a))
             continue;
-        if (enroll_read_admitted_member(n, v, &a))
+        if (enroll_decode_unexpired_member_admission(n, v, &a))
             advance_admission(n, v, &a);
         else if (!a.until_s || replica_clock_is_trusted(n))
             abandon_admission(n, v, &a);
@@ -233,7 +233,7 @@ static void update_addresses(struct node *n, const struct region_table *t)
         start_change(n, c);
 }
 
-void enroll_reconcile_regions(struct node *n)
+void enroll_update_region_table_and_ca_status(struct node *n)
 {
     const struct region_changes *s = &n->state.enroll->regions;
     if (!replica_is_caught_up_leader(n) || !kv_get(n->machine.kv, keys_prefix(KEYS_CLUSTER_CA), 0))

@@ -102,7 +102,7 @@ enum err enroll_list_tokens(struct enroll_call *c)
     found = enroll_list_records(c->node, KEYS_CLUSTER_JOIN);
     jsonw_put_array(&c->w, "unstarted");
     for (size_t i = 0; i < found.n; i++) {
-        if (!enroll_read_admitted_member(c->node, found.items[i], &a))
+        if (!enroll_decode_unexpired_member_admission(c->node, found.items[i], &a))
             continue;
         jsonw_object(&c->w);
         jsonw_put_text(&c->w, "name", a.name);
@@ -165,8 +165,8 @@ static size_t delete_old_records(struct node *n, struct txn *t)
             delete_if_unchanged(t, tokens.items[i]);
     size_t remaining = tokens.n - t->n_ops;
     for (size_t i = 0; i < admissions.n && t->n_ops < TXN_MAX - 1; i++)
-        if (!enroll_read_admitted_member(n, admissions.items[i], &a) &&
-            !enroll_read_admitted_region(admissions.items[i], &a))
+        if (!enroll_decode_unexpired_member_admission(n, admissions.items[i], &a) &&
+            !enroll_decode_region_admission(admissions.items[i], &a))
             delete_if_unchanged(t, admissions.items[i]);
     return remaining;
 }

@@ -128,7 +128,8 @@ static void freeze_list_revision(struct node *n, int64_t began_us)
 
 static void commit_and_respond(struct eureka_query *q, struct response_cache_entry *s)
 {
-    bool zipped = response_cache_commit_entry(&q->owner->node->state.eureka->shares, s, q->zips);
+    bool zipped =
+        response_cache_finish_and_gzip_entry(&q->owner->node->state.eureka->shares, s, q->zips);
     if (s->body.len)
         respond(q, buf_all(zipped ? &s->zipped : &s->body), zipped);
     else
@@ -186,8 +187,8 @@ static void on_list_encoded(struct call *call, void *context, const struct encod
         eureka_refuse(eureka_of(call), e, NULL);
         return;
     }
-    struct response_cache_entry *s =
-        response_cache_acquire_entry(&x->api->shares, &call->node->alloc, x->key, x->state, &miss);
+    struct response_cache_entry *s = response_cache_find_or_create_entry(
+        &x->api->shares, &call->node->alloc, x->key, x->state, &miss);
     if (miss) {
         buf_span(&s->body, result->body);
         buf_span(&s->zipped, *x->zipped);
@@ -263,7 +264,7 @@ static void read_list(struct eureka_query *q, const struct catalog *c)
     state[1] ^= catalog_provisional_blocking_index(c, SPAN(CATALOG_NS), SPAN_NONE) << 16;
     buf_open(&question, &n->alloc);
     write_cache_key(q, &question);
-    struct response_cache_entry *s = response_cache_acquire_entry(
+    struct response_cache_entry *s = response_cache_find_or_create_entry(
         &n->state.eureka->shares, &n->alloc, buf_all(&question), state, &miss);
     buf_close(&question);
     if (miss)

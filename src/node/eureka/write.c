@@ -35,7 +35,7 @@ static bool may_register(struct eureka_query *q, struct span escaped_service)
 {
     struct span key = catalog_build_key(CATALOG_SERVICES, SPAN(CATALOG_NS), escaped_service,
                                         q->agent, q->call.id, &q->owner->node->turn);
-    return call_is_item_allowed(&q->request, call_acl_resource_for_key(CALL_PUT, key));
+    return call_may_access_list_item(&q->request, call_acl_resource_for_key(CALL_PUT, key));
 }
 
 static void explain_foreign_vip(struct eureka_query *q, struct span vip)

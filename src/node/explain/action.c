@@ -139,20 +139,20 @@ static void build_key(struct can_i_evaluation *x, struct span key, bool raw)
         add_resource(x, call_acl_resource_for_key(CALL_DELETE, key))->plain = raw;
 }
 
-enum err can_i_build_action(struct can_i_evaluation *x, const char **detail)
+enum err can_i_build_action(struct can_i_evaluation *evaluation, const char **detail)
 {
-    const struct can_i_query *q = x->query;
+    const struct can_i_query *q = evaluation->query;
     CHECK(q->kind != CAN_I_VAULT);
-    x->action.scope = q->scope;
+    evaluation->action.scope = q->scope;
     if (q->kind == CAN_I_CONFIG || q->kind == CAN_I_FLAG)
-        return build_config(x, detail);
+        return build_config(evaluation, detail);
     if (q->kind == CAN_I_SECRET)
-        build_secret(x);
+        build_secret(evaluation);
     else if (q->kind == CAN_I_SERVICE)
-        build_service(x);
+        build_service(evaluation);
     else if (q->kind == CAN_I_CONSUL)
-        build_key(x, consul_kv_build_store_key(q->resource, x->arena), false);
+        build_key(evaluation, consul_kv_build_store_key(q->resource, evaluation->arena), false);
     else
-        build_key(x, q->resource, true);
+        build_key(evaluation, q->resource, true);
     return ERR_OK;
 }

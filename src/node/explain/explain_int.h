@@ -30,10 +30,11 @@ struct can_i_evaluation {
     struct can_i_result result;
 };
 
-/* action.c: fills in x->action. Fails with the error of the real request if a name is invalid. */
-enum err can_i_build_action(struct can_i_evaluation *x, const char **detail) MUST_CHECK;
-/* roles.c: sets x->result from the user's roles. Authentication must be enabled. */
-void can_i_evaluate_roles(struct can_i_evaluation *x);
-/* guards.c: for an action that the roles allow, updates x->result if a guard refuses the action or
- * the user would override a guard. */
-void can_i_evaluate_guards(struct can_i_evaluation *x);
+/* action.c: fills in evaluation->action. Fails with the error of the real request if a name is
+ * invalid. */
+enum err can_i_build_action(struct can_i_evaluation *evaluation, const char **detail) MUST_CHECK;
+/* roles.c: sets evaluation->result from the user's roles. Authentication must be enabled. */
+void can_i_evaluate_roles(struct can_i_evaluation *evaluation);
+/* guards.c: for an action that the roles allow, updates evaluation->result if a guard refuses the
+ * action or the user would override a guard. */
+void can_i_evaluate_guards(struct can_i_evaluation *evaluation);

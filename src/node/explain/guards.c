@@ -29,7 +29,7 @@ static void refuse(struct can_i_evaluation *x, enum err e, const struct span *na
         .n_names = name != NULL,
         .reason = arena_format(x->arena, "%s, but %s%s refuses it: %s", r->reason,
                                name ? "guard " : "a guard",
-                               can_i_quote_names(names, name != NULL, x->arena), why),
+                               can_i_join_quoted_names(names, name != NULL, x->arena), why),
         .remedy = remedy_for(e),
     };
 }
@@ -98,7 +98,7 @@ static void check_approval(struct can_i_evaluation *x)
     const struct kv *kv = x->node->machine.kv;
     bool drafts = draft_caller_is_valid_approver_for_key(&user, kv, x->action.key, x->arena);
     enum wave_approval waves =
-        rollout_get_wave_approval_permission(&user, kv, x->action.key, x->arena);
+        rollout_check_caller_may_approve_waves(&user, kv, x->action.key, x->arena);
     if (drafts && waves == WAVES_REFUSED)
         add_note(x, ", for drafts, but not for the waves of the rollout that a guard requires");
     if (!drafts && waves == WAVES_ALLOWED)
@@ -123,29 +123,30 @@ static void check_schema(struct can_i_evaluation *x, struct span key)
     x->result.remedy = "as root, grant admin in that environment";
 }
 
-void can_i_evaluate_guards(struct can_i_evaluation *x)
+void can_i_evaluate_guards(struct can_i_evaluation *evaluation)
 {
-    const struct explain_action *a = &x->action;
+    const struct explain_action *a = &evaluation->action;
     struct arena scratch;
     if (a->on_draft && a->draft == DRAFT_PUBLISH) {
-        check_change(x, (struct kv_op){ .type = KV_OP_PUT, .put = { .key = a->key } },
+        check_change(evaluation, (struct kv_op){ .type = KV_OP_PUT, .put = { .key = a->key } },
                      GUARD_APPROVALS_MAX);
-        if (x->result.allowed)
-            add_note(x, ", for a draft that has all required approvals");
+        if (evaluation->result.allowed)
+            add_note(evaluation, ", for a draft that has all required approvals");
     }
     if (a->on_draft && a->draft == DRAFT_APPROVE)
-        check_approval(x);
-    if (x->query->kind == CAN_I_CONFIG && span_is(x->query->verb, "admin"))
-        check_schema(x, ARENA_JOIN(x->arena, keys_prefix(KEYS_SCHEMA), x->query->resource));
-    arena_open(&scratch, x->arena->alloc);
-    for (size_t i = 0; i < a->n_requests && x->result.allowed; i++) {
+        check_approval(evaluation);
+    if (evaluation->query->kind == CAN_I_CONFIG && span_is(evaluation->query->verb, "admin"))
+        check_schema(evaluation, ARENA_JOIN(evaluation->arena, keys_prefix(KEYS_SCHEMA),
+                                            evaluation->query->resource));
+    arena_open(&scratch, evaluation->arena->alloc);
+    for (size_t i = 0; i < a->n_requests && evaluation->result.allowed; i++) {
         const struct request *r = &a->requests[i];
-        if (x->query->kind == CAN_I_KEY || span_is(x->query->verb, "override"))
-            check_raw(x, *r, &scratch);
+        if (evaluation->query->kind == CAN_I_KEY || span_is(evaluation->query->verb, "override"))
+            check_raw(evaluation, *r, &scratch);
         else if (r->type == REQUEST_TXN && r->txn.n_success)
-            check_change(x, r->txn.success[0], 0);
-        else if (r->type == REQUEST_PUT && span_is(x->query->verb, "admin"))
-            check_change(x, (struct kv_op){ .type = KV_OP_PUT, .put = r->put }, 0);
+            check_change(evaluation, r->txn.success[0], 0);
+        else if (r->type == REQUEST_PUT && span_is(evaluation->query->verb, "admin"))
+            check_change(evaluation, (struct kv_op){ .type = KV_OP_PUT, .put = r->put }, 0);
     }
     arena_close(&scratch);
 }

@@ -86,7 +86,7 @@ static void explain_denial(struct can_i_evaluation *x, const struct auth_names *
     struct can_i_result *r = &x->result;
     r->decided_by = "default";
     r->reason = roles->n ? arena_format(x->arena, "none of the user's roles (%s) allows it",
-                                        can_i_quote_names(roles->items, roles->n, x->arena))
+                                        can_i_join_quoted_names(roles->items, roles->n, x->arena))
                          : "the user has no role";
     if (!span_equal(x->action.scope, q->scope))
         r->reason = arena_format(x->arena, "the value is inherited from environment %.*s, and %s",
@@ -99,32 +99,34 @@ static void explain_denial(struct can_i_evaluation *x, const struct auth_names *
                                  grant_command(x));
 }
 
-void can_i_evaluate_roles(struct can_i_evaluation *x)
+void can_i_evaluate_roles(struct can_i_evaluation *evaluation)
 {
-    const struct auth *auth = x->node->machine.auth;
-    struct can_i_result *r = &x->result;
+    const struct auth *auth = evaluation->node->machine.auth;
+    struct can_i_result *r = &evaluation->result;
     struct auth_names roles;
-    enum err e = auth_user_roles(auth, x->query->user, x->arena, &roles);
+    enum err e = auth_user_roles(auth, evaluation->query->user, evaluation->arena, &roles);
     CHECK(e == ERR_OK && auth_enabled(auth));
-    r->allowed = is_allowed(x, &x->node->machine);
+    r->allowed = is_allowed(evaluation, &evaluation->node->machine);
     if (!r->allowed) {
-        explain_denial(x, &roles);
+        explain_denial(evaluation, &roles);
         return;
     }
-    bool root = auth_has_role(auth, x->query->user, AUTH_ROOT);
-    struct span *names = ARENA_ARRAY(x->arena, struct span, roles.n + 1);
+    bool root = auth_has_role(auth, evaluation->query->user, AUTH_ROOT);
+    struct span *names = ARENA_ARRAY(evaluation->arena, struct span, roles.n + 1);
     size_t n = 0;
     for (size_t i = 0; i < roles.n; i++)
-        if (root ? span_equal(roles.items[i], AUTH_ROOT) : role_suffices(x, roles.items[i]))
+        if (root ? span_equal(roles.items[i], AUTH_ROOT)
+                 : role_suffices(evaluation, roles.items[i]))
             names[n++] = roles.items[i];
     r->decided_by = roles.n ? "role" : "default";
     r->names = n ? names : roles.items;
     r->n_names = n ? n : roles.n;
-    const char *list = can_i_quote_names(r->names, r->n_names, x->arena);
+    const char *list = can_i_join_quoted_names(r->names, r->n_names, evaluation->arena);
     if (!roles.n)
         r->reason = "every user is allowed to do this";
     else if (n == 1)
-        r->reason = arena_format(x->arena, "role %s allows it", list);
+        r->reason = arena_format(evaluation->arena, "role %s allows it", list);
     else
-        r->reason = arena_format(x->arena, "roles %s %s allow it", list, n ? "each" : "together");
+        r->reason =
+            arena_format(evaluation->arena, "roles %s %s allow it", list, n ? "each" : "together");
 }

@@ -30,17 +30,17 @@ static void tick(struct node *n)
     heartbeat_request_last_seen_from_peers(n);
     registry_resync_blocking_query_indexes(n);
     if (may_keep_house(n))
-        registry_run_housekeeping(n);
+        registry_purge_expired_instances_step(n);
 }
 
 static bool turn(struct node *n)
 {
     if (!registry_catalog(n))
         return false;
-    bool more = heartbeat_expire_overdue_ttl_checks(n);
-    more = probers_run_due_checks(n) || more;
+    bool more = heartbeat_expire_ttl_checks_step(n);
+    more = probers_run_due_checks_step(n) || more;
     if (may_keep_house(n))
-        registry_write_service_list_hashes(n);
+        registry_propose_service_list_hash_updates(n);
     return more;
 }
 
@@ -64,7 +64,7 @@ static bool open(struct node *n)
 
 static bool begin(struct node *n)
 {
-    heartbeat_reset_history(n);
+    heartbeat_restart_ttl_tracking(n);
     return true;
 }
 
@@ -82,7 +82,7 @@ const struct subsystem health_subsystem = { .name = "health",
                                             .begin = begin,
                                             .end = probe_cancel_all,
                                             .close = close,
-                                            .installed = heartbeat_reset_history,
+                                            .installed = heartbeat_restart_ttl_tracking,
                                             .iteration = turn,
                                             .tick = tick,
                                             .frame = on_frame };

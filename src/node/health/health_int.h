@@ -45,14 +45,14 @@ struct heartbeats {
 
 void heartbeat_open(struct node *n);
 void heartbeat_close(struct node *n);
-void heartbeat_reset_history(struct node *n); /* called when the catalog is rebuilt */
-bool heartbeat_expire_overdue_ttl_checks(struct node *n);
+void heartbeat_restart_ttl_tracking(struct node *n); /* called when the catalog is rebuilt */
+bool heartbeat_expire_ttl_checks_step(struct node *n);
 void heartbeat_request_last_seen_from_peers(struct node *n);
 bool heartbeat_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 /* Handles the result of probing the port of an instance whose TTL has expired. t is NULL if
  * the check no longer exists. */
-void heartbeat_on_port_probe_result(struct node *n, struct catalog_check_timer *t,
-                                    enum catalog_status status);
+void heartbeat_on_overdue_instance_probe_result(struct node *n, struct catalog_check_timer *t,
+                                                enum catalog_status status);
 
 /* ---- probe.c: running one health check on this member ---- */
 
@@ -67,7 +67,7 @@ struct tls_context;
 bool probe_begin(struct node *n, const struct catalog_instance *i, size_t check_index,
                  bool port_only);
 void probe_cancel_all(struct node *n);
-void probe_close_tls(struct node *n);
+void probe_free_tls_contexts(struct node *n);
 
 /* ---- probers.c: assigning checks to members, and recording the results ---- */
 
@@ -91,9 +91,9 @@ struct probers {
 
 void probers_open(struct node *n);
 void probers_close(struct node *n);
-bool probers_run_due_checks(struct node *n);
+bool probers_run_due_checks_step(struct node *n);
 bool probers_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
-void probers_on_result(struct node *n, struct catalog_probe_report *f);
+void probers_on_result(struct node *n, struct catalog_probe_report *report);
 
 /* ---- the subsystem's state ---- */
 

@@ -76,7 +76,7 @@ static struct tls_context *tls_of(struct probe *p)
     return *c;
 }
 
-void probe_close_tls(struct node *n)
+void probe_free_tls_contexts(struct node *n)
 {
     for (int i = 0; i < 4; i++)
         if (n->state.health->probe_tls[i / 2][i % 2])
@@ -170,7 +170,7 @@ static void evaluate_response(struct probe *p);
 
 static void interrupt(struct probe *p, bool silent, const char *why)
 {
-    if (p->talk && probe_exchange_on_interrupted(p->talk))
+    if (p->talk && probe_exchange_accept_partial_response(p->talk))
         evaluate_response(p);
     else
         fail(p, silent, why);
@@ -296,7 +296,7 @@ static bool read_target(struct probe *p, const struct catalog_instance *i)
     enum probe_kind kind = PROBE_TCP;
     CHECK(catalog_decode_record(arena_copy(&p->arena, kv_value(i->record)), &p->arena, &p->record));
     p->check = &p->record.checks[p->found.at];
-    probe_copy_instance_info(p, i);
+    probe_copy_instance_addresses(p, i);
     p->words = (struct probe_options){ .method = p->check->method,
                                        .body = p->check->body,
                                        .headers = p->check->headers,

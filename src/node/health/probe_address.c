@@ -79,7 +79,7 @@ static bool is_member_port(struct node *n, const struct catalog_address *a, uint
  * trusted only if that is a loopback address or a member's address. Any other address could be
  * forged, because earlier releases did not distinguish a real source address from a client-chosen
  * node name that looked like one. */
-void probe_copy_instance_info(struct probe *p, const struct catalog_instance *i)
+void probe_copy_instance_addresses(struct probe *p, const struct catalog_instance *i)
 {
     const struct catalog_agent *agent = i->agent;
     struct probe_owner *o = &p->owner;

@@ -55,7 +55,7 @@ void probe_finish(struct probe *p, enum catalog_status status, bool no_response,
 
 /* Copies the addresses of the instance and its node to p->owner, so that they stay valid if the
  * instance changes during the probe. */
-void probe_copy_instance_info(struct probe *p, const struct catalog_instance *i);
+void probe_copy_instance_addresses(struct probe *p, const struct catalog_instance *i);
 /* Sets p->address to the address of p->target, and p->words.status_only. Returns NULL, or the
  * reason why it cannot be probed; sets p->resolving if that reason is temporary. */
 const char *probe_resolve_target(struct probe *p);

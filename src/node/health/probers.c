@@ -65,7 +65,7 @@ static bool is_assigned_here(struct node *n, const struct catalog_check_timer *t
 static void run_check(struct node *n, struct catalog_check_timer *t)
 {
     struct catalog *c = n->state.health->catalog;
-    int64_t now = registry_clock_ms(n);
+    int64_t now = registry_health_check_clock_ms(n);
     bool ours =
         !t->busy && is_assigned_here(n, t); /* a slow check is never run twice concurrently */
     if (ours && n->state.health->n_probes >= PROBES_MAX)
@@ -97,7 +97,7 @@ static bool run_due_checks(struct node *n)
     int64_t due = catalog_next_probe_ms(d->catalog);
     if (due != INT64_MAX)
         loop_timer_set(n->loop, &d->probers.timer,
-                       loop_now_ms(n->loop) + due - registry_clock_ms(n));
+                       loop_now_ms(n->loop) + due - registry_health_check_clock_ms(n));
     return false;
 }
 
@@ -106,7 +106,7 @@ static bool run_due_checks(struct node *n)
 static void adopt_instance(void *context, const struct catalog_instance *i)
 {
     struct catalog *c = context;
-    if (i->ttl && catalog_is_probe_newly_assigned(c, i))
+    if (i->ttl && catalog_probe_just_moved_to_this_member(c, i))
         catalog_schedule_reassigned_probes(c, i);
 }
 
@@ -137,11 +137,11 @@ static uint64_t second_opinion(struct node *n, uint64_t from, const struct catal
         return 0;
     if (c->held == CATALOG_UNCONFIRMED && catalog_is_prober(d->catalog, c->second))
         return c->second;
-    if (catalog_mass_failure_guard_allow_failure(d->guard, i, registry_clock_ms(n),
-                                                 loop_wall_ms(n->loop)))
+    if (catalog_mass_failure_guard_take_permit(d->guard, i, registry_health_check_clock_ms(n),
+                                               loop_wall_ms(n->loop)))
         return 0;
     n->metrics.probes_unconfirmed++;
-    return catalog_pick_second_prober(d->catalog, i, from);
+    return catalog_pick_prober_to_confirm_timeout(d->catalog, i, from);
 }
 
 static void record_result(struct node *n, uint64_t from, const struct catalog_probe_report *f)
@@ -158,14 +158,14 @@ static void record_result(struct node *n, uint64_t from, const struct catalog_pr
         return;
     catalog_read_instance_record(i, &n->turn, &r);
     const struct catalog_check *check = &r.checks[f->at];
-    if (catalog_pack_check_state(check) != f->seen)
+    if (catalog_check_state_to_integer(check) != f->seen)
         return;
     struct catalog_write_context x = health_make_catalog_write_context(n, i->agent);
     struct catalog_probe_result found = { .check = check->id,
                                           .status = f->status,
                                           .output = f->output,
                                           .second = second_opinion(n, from, i, check, f),
-                                          .damps = catalog_may_dampen_flapping_instance(i),
+                                          .damps = catalog_may_delay_flapping_recovery(i),
                                           .assignment = SPAN(CATALOG_PROBERS),
                                           .assigned = p->revision };
     enum err e = catalog_build_probe_result_txn(&x, &found, &t);
@@ -191,39 +191,40 @@ static void flush_results(struct node *n)
     buf_shrink(&d->probers.found, PROBERS_BYTES);
 }
 
-void probers_on_result(struct node *n, struct catalog_probe_report *f)
+void probers_on_result(struct node *n, struct catalog_probe_report *report)
 {
     struct health_checks *d = n->state.health;
     struct catalog_key_parts place;
     struct catalog_record r;
-    CHECK(catalog_parse_key(f->key, CATALOG_SERVICES, &place));
+    CHECK(catalog_parse_key(report->key, CATALOG_SERVICES, &place));
     const struct catalog_instance *i =
         registry_catalog(n) ? catalog_find_instance_by_key(d->catalog, &place) : NULL;
-    struct catalog_check_timer *t = catalog_find_check_timer(i, f->at);
-    if (f->look && !registry_is_partitioned(n)) {
-        heartbeat_on_port_probe_result(n, t, f->status);
+    struct catalog_check_timer *t = catalog_find_check_timer(i, report->at);
+    if (report->look && !registry_is_partitioned(n)) {
+        heartbeat_on_overdue_instance_probe_result(n, t, report->status);
         return;
     }
     if (t)
         t->busy = false;
-    if (!i || f->at >= i->n_checks)
+    if (!i || report->at >= i->n_checks)
         return;
     /* The check or its instance's address has changed during the probe. */
-    bool outdated = catalog_instance_mod_revision(i) != f->revision;
-    if (!outdated && registry_on_probe_result(n, i, f))
+    bool outdated = catalog_instance_mod_revision(i) != report->revision;
+    if (!outdated && registry_on_probe_result(n, i, report))
         return;
-    bool needed = outdated || catalog_probe_result_changes_state(i, f->at, f->status);
+    bool needed = outdated || catalog_probe_result_changes_state(i, report->at, report->status);
     if (needed && t && t->active && !i->hidden)
         catalog_retry_probe(d->catalog, t);
-    if (outdated || !(needed || catalog_should_store_check_output(d->catalog, i, f->at, f->output)))
+    if (outdated ||
+        !(needed || catalog_should_store_check_output(d->catalog, i, report->at, report->output)))
         return;
     catalog_read_instance_record(i, &n->turn, &r);
-    f->seen = catalog_pack_check_state(&r.checks[f->at]);
+    report->seen = catalog_check_state_to_integer(&r.checks[report->at]);
     if (is_ready_leader(n)) {
-        record_result(n, n->header.member_id, f);
+        record_result(n, n->header.member_id, report);
         return;
     }
-    catalog_encode_probe_report(f, &d->probers.found);
+    catalog_encode_probe_report(report, &d->probers.found);
     if (d->probers.found.len >= PROBERS_BYTES)
         flush_results(n);
 }
@@ -387,7 +388,7 @@ static void update_assignment(struct node *n)
 
 /* ---- each loop iteration ---- */
 
-bool probers_run_due_checks(struct node *n)
+bool probers_run_due_checks_step(struct node *n)
 {
     struct health_checks *d = n->state.health;
     int64_t now = loop_now_ms(n->loop);
@@ -396,7 +397,7 @@ bool probers_run_due_checks(struct node *n)
     catalog_set_wall_clock(d->catalog, loop_wall_ms(n->loop));
     if (is_ready_leader(n) && now - d->probers.looked_ms >= PROBERS_LIVENESS_MS) {
         d->probers.looked_ms = now;
-        catalog_mass_failure_guard_tick(d->guard, registry_clock_ms(n));
+        catalog_mass_failure_guard_tick(d->guard, registry_health_check_clock_ms(n));
         if (n->machine.level >= MACHINE_LEVEL_CHECKS && catalog_has_registrations(d->catalog))
             update_assignment(n);
     }
@@ -424,7 +425,7 @@ void probers_close(struct node *n)
 {
     struct health_checks *d = n->state.health;
     loop_timer_clear(n->loop, &d->probers.timer);
-    probe_close_tls(n);
+    probe_free_tls_contexts(n);
     catalog_mass_failure_guard_close(d->guard);
     map_close(&d->probes_by_check);
     buf_close(&d->probers.found);

@@ -27,11 +27,11 @@ enum {
     PORT_PROBES_MS = 200,       /* interval between rounds of port probes without a quorum */
 };
 
-void heartbeat_reset_history(struct node *n)
+void heartbeat_restart_ttl_tracking(struct node *n)
 {
     struct heartbeats *h = &n->state.health->heartbeats;
-    registry_advance_clock(n);
-    h->began_ms = registry_clock_ms(n);
+    registry_advance_health_check_clock(n);
+    h->began_ms = registry_health_check_clock_ms(n);
     h->phase = HEARTBEAT_IDLE;
 }
 
@@ -61,7 +61,7 @@ static void note_connected_members(struct node *n)
     for (size_t i = 0; i < replica_cluster(n)->n; i++) {
         uint64_t id = replica_cluster(n)->members[i].id;
         if (id != n->header.member_id && peers_connected(n, id))
-            member_of(h, id)->seen_ms = registry_clock_ms(n);
+            member_of(h, id)->seen_ms = registry_health_check_clock_ms(n);
     }
 }
 
@@ -75,7 +75,7 @@ struct page {
 static void encode_ages(void *context, const struct catalog_instance *i)
 {
     struct page *p = context;
-    int64_t now = registry_clock_ms(p->node);
+    int64_t now = registry_health_check_clock_ms(p->node);
     for (const struct catalog_check_timer *t = i->ttl; t; t = t->next)
         if (t->heard_ms && !t->active)
             catalog_encode_heartbeat(i, t->at, now - t->heard_ms, p->out);
@@ -94,7 +94,8 @@ static bool send_ages_page(struct node *n)
     bool more = registry_catalog(n) &&
                 catalog_visit_instances(d->catalog, &h->told, HEARTBEAT_PAGE, encode_ages, &page);
     f.aged.id = h->question;
-    f.aged.running_ms = registry_catalog(n) ? (uint64_t)(registry_clock_ms(n) - h->began_ms) : 0;
+    f.aged.running_ms =
+        registry_catalog(n) ? (uint64_t)(registry_health_check_clock_ms(n) - h->began_ms) : 0;
     f.aged.last = !more;
     f.aged.heartbeats = buf_all(&out);
     if ((more && !out.len) || peers_send(n, h->asker, &f))
@@ -168,10 +169,11 @@ static void receive_ages(struct node *n, uint64_t from, const struct peer_aged *
     receive_heartbeats(n, from, a->heartbeats);
     if (!a->last)
         return;
-    int64_t running = a->running_ms < (uint64_t)registry_clock_ms(n) ? (int64_t)a->running_ms
-                                                                     : registry_clock_ms(n);
-    if (registry_clock_ms(n) - running < h->known_ms)
-        h->known_ms = registry_clock_ms(n) - running;
+    int64_t running = a->running_ms < (uint64_t)registry_health_check_clock_ms(n)
+                          ? (int64_t)a->running_ms
+                          : registry_health_check_clock_ms(n);
+    if (registry_health_check_clock_ms(n) - running < h->known_ms)
+        h->known_ms = registry_health_check_clock_ms(n) - running;
     member_of(h, from)->answered = true;
 }
 
@@ -236,8 +238,8 @@ static bool may_expire_now(struct node *n, const struct catalog_check_timer *t)
     const struct catalog_instance *i = t->instance;
     bool alone = i->service && i->service->instances.n == 1;
     return receiver_is_reachable(n, t) &&
-           (alone || catalog_mass_failure_guard_allow_failure(d->guard, i, registry_clock_ms(n),
-                                                              loop_wall_ms(n->loop)));
+           (alone || catalog_mass_failure_guard_take_permit(
+                         d->guard, i, registry_health_check_clock_ms(n), loop_wall_ms(n->loop)));
 }
 
 /* Returns how long the check's expiry has been postponed, or 0 if it is not postponed. The start
@@ -276,7 +278,7 @@ static void handle_overdue(struct node *n, struct catalog_check_timer *t)
     struct health_checks *d = n->state.health;
     const struct catalog_instance *i = t->instance;
     CHECK(d->heartbeats.phase == HEARTBEAT_EXPIRING && !t->active);
-    int64_t now = registry_clock_ms(n), held = held_ms(n, t);
+    int64_t now = registry_health_check_clock_ms(n), held = held_ms(n, t);
     int64_t most = i->port ? HEARTBEAT_HELD_MS : t->ttl_ms;
     if (catalog_get_check_status(i, t->at) == CATALOG_CRITICAL) {
         catalog_timer_cancel(d->catalog, t);
@@ -298,17 +300,17 @@ static void handle_overdue(struct node *n, struct catalog_check_timer *t)
     }
 }
 
-void heartbeat_on_port_probe_result(struct node *n, struct catalog_check_timer *t,
-                                    enum catalog_status status)
+void heartbeat_on_overdue_instance_probe_result(struct node *n, struct catalog_check_timer *t,
+                                                enum catalog_status status)
 {
     struct health_checks *d = n->state.health;
     const struct catalog_instance *i = t ? t->instance : NULL;
     if (d->heartbeats.phase != HEARTBEAT_EXPIRING || !t || t->active ||
-        t->heard_ms + t->ttl_ms > registry_clock_ms(n) ||
+        t->heard_ms + t->ttl_ms > registry_health_check_clock_ms(n) ||
         catalog_get_check_status(i, t->at) == CATALOG_CRITICAL)
         return;
     if (status == CATALOG_PASSING)
-        catalog_timer_postpone(d->catalog, t, registry_clock_ms(n) + t->ttl_ms);
+        catalog_timer_postpone(d->catalog, t, registry_health_check_clock_ms(n) + t->ttl_ms);
     enum err e = status == CATALOG_PASSING ? postpone_expiry(n, i, t) : propose_expiry(n, t);
     n->metrics.heartbeats_missed += e == ERR_OK && status != CATALOG_PASSING;
     if (e != ERR_OK)
@@ -329,9 +331,10 @@ static bool handle_all_overdue(struct node *n)
             return true;
     }
     int64_t due = catalog_next_ttl_expiry(d->catalog);
-    if (due != INT64_MAX && due > registry_clock_ms(n))
-        loop_timer_set(n->loop, &h->timer, loop_now_ms(n->loop) + due - registry_clock_ms(n));
-    return due <= registry_clock_ms(n);
+    if (due != INT64_MAX && due > registry_health_check_clock_ms(n))
+        loop_timer_set(n->loop, &h->timer,
+                       loop_now_ms(n->loop) + due - registry_health_check_clock_ms(n));
+    return due <= registry_health_check_clock_ms(n);
 }
 
 static void begin_term(struct node *n)
@@ -339,7 +342,7 @@ static void begin_term(struct node *n)
     struct heartbeats *h = &n->state.health->heartbeats;
     h->phase = HEARTBEAT_COLLECTING;
     h->term = n->header.term;
-    h->since_ms = registry_clock_ms(n);
+    h->since_ms = registry_health_check_clock_ms(n);
     h->known_ms = h->began_ms;
     for (size_t i = 0; i < RAFT_MEMBERS_MAX; i++)
         h->members[i].answered = false;
@@ -363,7 +366,8 @@ static void probe_overdue_ports(struct node *n)
     for (int k = 0; k < PORT_PROBES_MAX && d->n_probes < PROBES_MAX; k++) {
         if (!(t = catalog_next_expired_ttl(d->catalog)))
             return;
-        catalog_timer_postpone(d->catalog, t, registry_clock_ms(n) + t->ttl_ms / 2 + 1);
+        catalog_timer_postpone(d->catalog, t,
+                               registry_health_check_clock_ms(n) + t->ttl_ms / 2 + 1);
         if (t->instance->port && !t->instance->hidden)
             probe_begin(n, t->instance, t->at, true);
     }
@@ -377,7 +381,8 @@ static bool run_as_leader(struct node *n)
     if (h->phase == HEARTBEAT_IDLE || h->term != n->header.term)
         begin_term(n);
     if (h->phase == HEARTBEAT_COLLECTING) {
-        if (!all_answered(n) && registry_clock_ms(n) - h->since_ms < HEARTBEAT_COLLECT_MS)
+        if (!all_answered(n) &&
+            registry_health_check_clock_ms(n) - h->since_ms < HEARTBEAT_COLLECT_MS)
             /* Keep waiting. This runs again when a member replies, or at the next tick. */
             return false;
         catalog_set_default_last_heartbeat_time(n->state.health->catalog, h->known_ms);
@@ -386,10 +391,10 @@ static bool run_as_leader(struct node *n)
     return handle_all_overdue(n);
 }
 
-bool heartbeat_expire_overdue_ttl_checks(struct node *n)
+bool heartbeat_expire_ttl_checks_step(struct node *n)
 {
     struct heartbeats *h = &n->state.health->heartbeats;
-    registry_advance_clock(n);
+    registry_advance_health_check_clock(n);
     bool more = send_ages_page(n);
     if (registry_is_partitioned(n))
         probe_overdue_ports(n);
@@ -402,7 +407,7 @@ bool heartbeat_expire_overdue_ttl_checks(struct node *n)
 
 void heartbeat_request_last_seen_from_peers(struct node *n)
 {
-    registry_advance_clock(n);
+    registry_advance_health_check_clock(n);
     note_connected_members(n);
     if (n->state.health->heartbeats.phase != HEARTBEAT_IDLE)
         request_all_ages(n);

@@ -138,14 +138,14 @@ void subsystems_on_keys_changed(struct node *n, const struct machine_done *d);
 void subsystems_on_auth_command(struct node *n, const struct reply *reply);
 void subsystems_on_catalog_changed(struct node *n, const struct catalog *c);
 void subsystems_recheck_permissions(struct node *n);
-bool subsystems_release_kv_references(
+bool subsystems_try_unpin_kv_versions(
     struct node *n); /* true if no subsystem pins a version any more */
 /* Saves the current gauge values, which are reported while a checkpoint is being loaded. */
-void subsystems_cache_gauge_values(struct node *n);
+void subsystems_save_gauges_before_state_reload(struct node *n);
 void subsystems_on_state_machine_dropped(struct node *n);
 void subsystems_on_state_machine_installed(struct node *n);
 bool subsystems_run_background_step(struct node *n);
-bool subsystems_end_iteration(struct node *n);
+bool subsystems_on_loop_iteration_end(struct node *n);
 void subsystems_tick(struct node *n);
 void subsystems_on_stopping(struct node *n);
 bool subsystems_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);

@@ -82,7 +82,7 @@ void subsystems_recheck_permissions(struct node *n)
             n->subsystems.table[i]->reauthorize(n);
 }
 
-bool subsystems_release_kv_references(struct node *n)
+bool subsystems_try_unpin_kv_versions(struct node *n)
 {
     bool all = true;
     for (size_t i = 0; i < n->subsystems.n; i++)
@@ -91,7 +91,7 @@ bool subsystems_release_kv_references(struct node *n)
     return all;
 }
 
-void subsystems_cache_gauge_values(struct node *n)
+void subsystems_save_gauges_before_state_reload(struct node *n)
 {
     n->subsystems.before_load = (struct gauges){ 0 };
     subsystems_collect_gauges(n, &n->subsystems.before_load);
@@ -132,7 +132,7 @@ static bool iterate_while_loading(struct node *n)
     return more;
 }
 
-bool subsystems_end_iteration(struct node *n)
+bool subsystems_on_loop_iteration_end(struct node *n)
 {
     bool more = false;
     if (n->subsystems.loading)

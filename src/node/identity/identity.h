@@ -238,9 +238,9 @@ int64_t login_token_ttl_ms(const struct node *n); /* lifetime of a token that a 
 
 /* Returns a record of the credential that has just authenticated the call, allocated in the call's
  * arena. token is the string that the caller presented. */
-struct bearer_origin credential_record_from_caller(struct call *call, struct span token);
-struct bearer_origin credential_record_from_password(struct node *n, struct span user,
-                                                     struct arena *arena);
+struct bearer_origin credential_describe_caller_login(struct call *call, struct span token);
+struct bearer_origin credential_describe_password_login(struct node *n, struct span user,
+                                                        struct arena *arena);
 /* Returns the expiry time of the credential that was used to obtain the Vault token t, according to
  * the replicated state. The time is in Unix milliseconds and may be in the past; 0 means never. */
 int64_t credential_expiry_ms(struct node *n, const struct bearer_token *t);
@@ -257,7 +257,8 @@ enum err client_token_load_if_valid(struct node *n, struct span key,
 int client_token_count_parent_tokens(struct node *n, const struct bearer_token *t);
 /* Returns the login credential that a child of the Vault token t depends on: the credential with
  * which t's oldest ancestor was obtained. The result is valid for this event loop iteration. */
-struct bearer_origin client_token_get_root_credential(struct node *n, const struct bearer_token *t);
+struct bearer_origin client_token_get_original_login_credential(struct node *n,
+                                                                const struct bearer_token *t);
 enum { CLIENT_TOKEN_GENERATIONS_MAX = 32 };
 
 /* ---- reconcile.c: brings a user or role to its desired state (struct auth_goal) ---- */

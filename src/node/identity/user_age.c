@@ -2,43 +2,43 @@
 #include "node/identity/user_age.h"
 #include "base/hash.h"
 
-void password_revisions_open(struct password_revisions *a, struct alloc *alloc)
+void password_revisions_open(struct password_revisions *revisions, struct alloc *alloc)
 {
-    map_open(&a->changed, alloc);
-    a->since = 0;
+    map_open(&revisions->changed, alloc);
+    revisions->since = 0;
 }
 
-void password_revisions_close(struct password_revisions *a)
+void password_revisions_close(struct password_revisions *revisions)
 {
-    map_close(&a->changed);
+    map_close(&revisions->changed);
 }
 
-void password_revisions_reset(struct password_revisions *a, uint64_t revision)
+void password_revisions_reset(struct password_revisions *revisions, uint64_t revision)
 {
-    struct alloc *alloc = a->changed.alloc;
-    map_close(&a->changed);
-    map_open(&a->changed, alloc);
-    a->since = revision;
+    struct alloc *alloc = revisions->changed.alloc;
+    map_close(&revisions->changed);
+    map_open(&revisions->changed, alloc);
+    revisions->since = revision;
 }
 
-void password_revisions_record_change(struct password_revisions *a, struct span user,
+void password_revisions_record_change(struct password_revisions *revisions, struct span user,
                                       uint64_t revision)
 {
-    if (a->changed.n >= USER_AGES_MAX)
-        password_revisions_reset(a, revision);
-    map_set(&a->changed, hash_bytes(user, 0), (void *)(uintptr_t)revision);
+    if (revisions->changed.n >= USER_AGES_MAX)
+        password_revisions_reset(revisions, revision);
+    map_set(&revisions->changed, hash_bytes(user, 0), (void *)(uintptr_t)revision);
 }
 
-bool password_has_changed_since(const struct password_revisions *a, struct span user,
+bool password_has_changed_since(const struct password_revisions *revisions, struct span user,
                                 uint64_t revision)
 {
-    return revision < (uintptr_t)map_get(&a->changed, hash_bytes(user, 0));
+    return revision < (uintptr_t)map_get(&revisions->changed, hash_bytes(user, 0));
 }
 
 /* Users are tracked by a hash of their name. A collision is safe: one user's password change then
  * also invalidates the other user's tokens, and that user only has to log in again. */
-bool password_is_unchanged_since(const struct password_revisions *a, struct span user,
+bool password_is_unchanged_since(const struct password_revisions *revisions, struct span user,
                                  uint64_t revision)
 {
-    return revision >= a->since && !password_has_changed_since(a, user, revision);
+    return revision >= revisions->since && !password_has_changed_since(revisions, user, revision);
 }

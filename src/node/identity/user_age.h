@@ -21,17 +21,17 @@ struct password_revisions {
     uint64_t since; /* `changed` covers only the changes from this auth revision on. */
 };
 
-void password_revisions_open(struct password_revisions *a, struct alloc *alloc);
-void password_revisions_close(struct password_revisions *a);
+void password_revisions_open(struct password_revisions *revisions, struct alloc *alloc);
+void password_revisions_close(struct password_revisions *revisions);
 /* Clears the table, which invalidates all tokens issued before this auth revision. */
-void password_revisions_reset(struct password_revisions *a, uint64_t revision);
-void password_revisions_record_change(struct password_revisions *a, struct span user,
+void password_revisions_reset(struct password_revisions *revisions, uint64_t revision);
+void password_revisions_record_change(struct password_revisions *revisions, struct span user,
                                       uint64_t revision);
 /* True if the user has certainly not been deleted or given a new password since the auth revision
  * `revision`. A credential that was verified at that revision is then still valid. */
-bool password_is_unchanged_since(const struct password_revisions *a, struct span user,
+bool password_is_unchanged_since(const struct password_revisions *revisions, struct span user,
                                  uint64_t revision);
 /* True if the user is known to have been deleted or given a new password after the given auth
  * revision. */
-bool password_has_changed_since(const struct password_revisions *a, struct span user,
+bool password_has_changed_since(const struct password_revisions *revisions, struct span user,
                                 uint64_t revision);

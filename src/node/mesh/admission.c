@@ -54,8 +54,8 @@ static enum err make_user(struct mesh_call *c)
     goal->roles = &a->role.role;
     goal->n_roles = 1;
     enum reconcile_mode mode =
-        replica_in_home_region(c->node) ? RECONCILE_FIRST_WRITE : RECONCILE_BY_NODE;
-    c->waits = !auth_start_reconciling(c->call, goal, mode, mesh_resume_request, &e);
+        replica_is_in_config_home_region(c->node) ? RECONCILE_FIRST_WRITE : RECONCILE_BY_NODE;
+    c->waits = !auth_start_reconciling(c->call, goal, mode, mesh_resume_or_refuse_request, &e);
     return e;
 }
 

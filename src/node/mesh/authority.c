@@ -92,30 +92,33 @@ static struct x509_cert_spec order_for(struct node *n, struct span domain, struc
                                     .from_s = mesh_now_s(n) - AUTHORITY_DAY_S };
 }
 
-enum err mesh_create_issuer(struct node *n, struct span domain, struct span region,
-                            struct span root_key, struct arena *arena, struct ca_signer *s)
+enum err mesh_create_intermediate_ca(struct node *n, struct span domain, struct span region,
+                                     struct span root_key, struct arena *arena,
+                                     struct ca_signer *signer)
 {
-    enum err e =
-        root_key.len ? ERR_OK : mesh_decrypt_key(n, s->root, s->root_key, arena, &root_key);
+    enum err e = root_key.len
+                     ? ERR_OK
+                     : mesh_decrypt_key(n, signer->root, signer->root_key, arena, &root_key);
     if (e != ERR_OK)
         return e;
     struct span key = x509_generate_key(arena);
     struct x509_cert_spec order = order_for(n, domain, key, arena);
     order.kind = X509_KIND_ISSUER;
     order.region = region.len ? arena_text(arena, region) : NULL;
-    order.signer = s->root;
+    order.signer = signer->root;
     order.signer_key = root_key;
-    order.until_s = s->issuer_until_s;
-    s->issuer = x509_issue_cert(&order, arena);
-    return s->issuer.len ? crypt_key(n, true, s->issuer, key, arena, &s->issuer_key)
-                         : ERR_BAD_REQUEST;
+    order.until_s = signer->issuer_until_s;
+    signer->issuer = x509_issue_cert(&order, arena);
+    return signer->issuer.len ? crypt_key(n, true, signer->issuer, key, arena, &signer->issuer_key)
+                              : ERR_BAD_REQUEST;
 }
 
 static enum err new_issuer(struct ca_change *x, struct ca_signer *s, struct span root_key)
 {
     int64_t until_s = mesh_now_s(x->node) + AUTHORITY_ISSUER_S;
     s->issuer_until_s = until_s < s->root_until_s ? until_s : s->root_until_s;
-    enum err e = mesh_create_issuer(x->node, x->authority.domain, SPAN_NONE, root_key, x->arena, s);
+    enum err e =
+        mesh_create_intermediate_ca(x->node, x->authority.domain, SPAN_NONE, root_key, x->arena, s);
     return e == ERR_OK ? sign_revocations(x, s) : e;
 }
 
@@ -284,7 +287,7 @@ static size_t find_laggards(struct node *n, struct laggards *l)
     return l->n;
 }
 
-bool mesh_has_lagging_sidecars(struct node *n)
+bool mesh_ca_rotation_is_waiting_for_sidecars(struct node *n)
 {
     struct laggards l;
     return find_laggards(n, &l) > 0;
@@ -383,7 +386,8 @@ void mesh_tick_ca_rotation(struct node *n)
     alloc_heap(&wiping);
     wiping.wipes = true;
     arena_open(&arena, &wiping);
-    if (task != AUTHORITY_WAIT && !waits_for_region(n) && !mesh_has_lagging_sidecars(n))
+    if (task != AUTHORITY_WAIT && !waits_for_region(n) &&
+        !mesh_ca_rotation_is_waiting_for_sidecars(n))
         run_rotation_task(n, task, &arena);
     else if (m->regions.n)
         adopt_revocations(n, &arena);

@@ -17,19 +17,19 @@ bool mesh_may_read_service(const struct call_request *request, struct mesh_name 
     struct arena *arena = &request->call->node->turn;
     struct span key = arena_format_span(arena, CATALOG_SERVICES "%.*s/%.*s/", SPAN_ARG(name.ns),
                                         SPAN_ARG(name.service));
-    return call_is_item_allowed(request, call_acl_resource_for_prefix(CALL_READ, key, arena));
+    return call_may_access_list_item(request, call_acl_resource_for_prefix(CALL_READ, key, arena));
 }
 
 bool mesh_may_read_config(const struct call_request *request, struct span config)
 {
     struct span key = ARENA_JOIN(&request->call->node->turn, SPAN(MESH_CONFIGS), config);
-    return call_is_item_allowed(request, call_acl_resource_for_key(CALL_READ, key));
+    return call_may_access_list_item(request, call_acl_resource_for_key(CALL_READ, key));
 }
 
 bool mesh_may_write_key(const struct call_request *request, struct span key)
 {
-    return call_is_item_allowed(request, call_acl_resource_for_key(CALL_PUT, key)) &&
-           call_is_item_allowed(request, call_acl_resource_for_key(CALL_DELETE, key));
+    return call_may_access_list_item(request, call_acl_resource_for_key(CALL_PUT, key)) &&
+           call_may_access_list_item(request, call_acl_resource_for_key(CALL_DELETE, key));
 }
 
 bool mesh_are_catalogs_loaded(const struct node *n)
@@ -103,7 +103,7 @@ static void config_changed(struct node *n, const struct kv_version *v)
     if (span_is(name.service, "*"))
         xds_invalidate_all(m->xds);
     else
-        xds_invalidate_service(m->xds, name, true);
+        xds_mark_service_changed(m->xds, name, true);
     mesh_schedule_xds_push(n);
 }
 
@@ -114,10 +114,10 @@ static void instances_changed(struct node *n, const struct catalog *catalog)
         /* Only the local catalog is handled here. Changes in other regions reach xDS through
          * on_keys_changed. */
         return;
-    size_t count = catalog_get_invalidated_queries(catalog, &t);
+    size_t count = catalog_get_blocking_queries_to_wake(catalog, &t);
     for (size_t i = 0; i < count; i++)
-        if (xds_invalidate_service(n->state.mesh->xds, (struct mesh_name){ t[i].ns, t[i].service },
-                                   false))
+        if (xds_mark_service_changed(n->state.mesh->xds,
+                                     (struct mesh_name){ t[i].ns, t[i].service }, false))
             mesh_schedule_xds_push(n);
 }
 
@@ -156,8 +156,8 @@ static void on_keys_changed(struct node *n, const struct machine_done *d)
                   kv_is_creation(d->own[i].now)))
             mesh_load_ca(n);
         else if (catalog_parse_exported_service_key(key, &piece) &&
-                 xds_invalidate_service(n->state.mesh->xds,
-                                        (struct mesh_name){ piece.ns, piece.service }, false))
+                 xds_mark_service_changed(n->state.mesh->xds,
+                                          (struct mesh_name){ piece.ns, piece.service }, false))
             mesh_schedule_xds_push(n);
     }
 }
@@ -206,7 +206,7 @@ static void on_tick(struct node *n)
     mesh_schedule_xds_push(n);
     if (!cluster_can_serve_reads(n) || !registry_catalog(n) || n->machine.level < MESH_LEVEL)
         return;
-    mesh_store_xds_client_summary(n);
+    mesh_persist_member_xds_client_summary(n);
     if (!replica_clock_is_trusted(n))
         return;
     mesh_tick_regional_issuer(n);

@@ -83,8 +83,8 @@ void mesh_visit_xds_client_status(struct node *n, xds_visit *visit, void *contex
 
 /* ---- seen.c: what the xDS clients of all members use and reject ---- */
 
-void mesh_store_xds_client_summary(struct node *n);
-void mesh_write_xds_client_summary(const struct call_request *request, struct jsonw *w);
+void mesh_persist_member_xds_client_summary(struct node *n);
+void mesh_write_xds_client_summary_json(const struct call_request *request, struct jsonw *w);
 
 /* ---- rest.c ---- */
 
@@ -109,7 +109,7 @@ struct mesh_call {
     struct span serial; /* serial number of the issued certificate */
 };
 
-void mesh_resume_request(struct call *call, enum err e);
+void mesh_resume_or_refuse_request(struct call *call, enum err e);
 void mesh_commit_and_respond(struct mesh_call *c, const struct txn *t);
 
 /* ---- overview.c ---- */
@@ -125,13 +125,14 @@ void mesh_write_ca_status(struct mesh_call *c);
 /* Decrypts the stored private key that belongs to a certificate. */
 enum err mesh_decrypt_key(struct node *n, struct span certificate, struct span sealed,
                           struct arena *arena, struct span *key);
-/* Generates a new issuing certificate and key in *s. region is empty for the issuer that all
+/* Generates a new issuing certificate and key in *signer. region is empty for the issuer that all
  * regions share. If root_key is empty, the stored root key is used. Returns ERR_BAD_REQUEST if
  * root_key does not match the root. */
-enum err mesh_create_issuer(struct node *n, struct span domain, struct span region,
-                            struct span root_key, struct arena *arena, struct ca_signer *s);
+enum err mesh_create_intermediate_ca(struct node *n, struct span domain, struct span region,
+                                     struct span root_key, struct arena *arena,
+                                     struct ca_signer *signer);
 /* True if a CA rotation still has to wait for a sidecar in this region. */
-bool mesh_has_lagging_sidecars(struct node *n);
+bool mesh_ca_rotation_is_waiting_for_sidecars(struct node *n);
 enum err mesh_create_ca(struct mesh_call *c);
 enum err mesh_rotate_ca(struct mesh_call *c); /* also handles MESH_RENEW */
 enum err mesh_revoke_certificate(struct mesh_call *c);

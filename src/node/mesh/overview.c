@@ -67,7 +67,7 @@ enum err mesh_handle_overview(struct mesh_call *c)
     for (size_t i = 0; i < found.n; i++)
         write_config(c, found.items[i]);
     jsonw_array_end(&c->w);
-    mesh_write_xds_client_summary(&c->request, &c->w);
+    mesh_write_xds_client_summary_json(&c->request, &c->w);
     return ERR_OK;
 }
 

@@ -91,7 +91,7 @@ static struct ca_region_record *update_begin(struct region_update *u, struct nod
     *u = (struct region_update){ n, arena, m->regions, { .arena = &n->turn } };
     u->all.items = memcpy(ARENA_ARRAY(arena, struct ca_region_record, u->all.n), m->regions.items,
                           u->all.n * sizeof(*u->all.items));
-    ca_prune_region_record(&m->authority, u->all.items);
+    ca_prune_obsolete_issuers_and_serials(&m->authority, u->all.items);
     return u->all.items;
 }
 
@@ -106,7 +106,8 @@ static enum err make_issuers(struct region_update *u, struct span root_key, size
         struct ca_signer s = a->signers[i];
         if (ca_find_regional_issuer(own, s.issuer) || (!root_key.len && !s.root_key.len))
             continue;
-        enum err e = mesh_create_issuer(u->node, a->domain, own->name, root_key, u->arena, &s);
+        enum err e =
+            mesh_create_intermediate_ca(u->node, a->domain, own->name, root_key, u->arena, &s);
         /* root_key does not match this root. That is expected during a rotation, when there are two
          * roots. */
         if (e == ERR_BAD_REQUEST)
@@ -153,10 +154,11 @@ static enum err update_end(struct region_update *u)
     enum err e = sign_lists(u);
     if (e != ERR_OK)
         return e;
-    if (ca_sync_local_region_record(&m->authority, &u->all, mesh_now_s(n)) &&
+    if (ca_update_own_region_record(&m->authority, &u->all, mesh_now_s(n)) &&
         loop_now_ms(n->loop) >= m->laggards_ms) {
         m->laggards_ms = loop_now_ms(n->loop) + MESH_UPKEEP_MS;
-        own->done_epoch = mesh_has_lagging_sidecars(n) ? own->done_epoch : own->epoch;
+        own->done_epoch =
+            mesh_ca_rotation_is_waiting_for_sidecars(n) ? own->done_epoch : own->epoch;
     }
     buf_open(&b, &n->alloc);
     ca_encode_region_record(own, &b);

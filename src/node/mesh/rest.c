@@ -65,7 +65,7 @@ static void run(struct call_request *request)
         finish(c, e);
 }
 
-void mesh_resume_request(struct call *call, enum err e)
+void mesh_resume_or_refuse_request(struct call *call, enum err e)
 {
     struct call_request *request = (struct call_request *)call->work;
     if (e == ERR_OK)

@@ -120,7 +120,7 @@ static struct span key_of(struct node *n, uint64_t member)
 
 /* Stores the summary of this member's xDS clients. The write is repeated until the stored key
  * matches, because a proposal can be lost in a leader change. */
-void mesh_store_xds_client_summary(struct node *n)
+void mesh_persist_member_xds_client_summary(struct node *n)
 {
     struct mesh *m = n->state.mesh;
     struct txn t = { .arena = &n->turn };
@@ -186,7 +186,7 @@ static void write_line(const struct call_request *request, const struct seen_lin
     jsonw_object_end(w);
 }
 
-void mesh_write_xds_client_summary(const struct call_request *request, struct jsonw *w)
+void mesh_write_xds_client_summary_json(const struct call_request *request, struct jsonw *w)
 {
     struct node *n = request->call->node;
     const struct cluster *cluster = replica_cluster(n);

@@ -3,7 +3,7 @@
 
 enum { SPARES_MAX = 2, KEEP_BYTES = 256 << 10 };
 
-struct batch *net_get_current_batch(struct batches *b)
+struct batch *net_get_or_create_open_batch(struct batches *b)
 {
     if (!b->open && b->spares) {
         b->open = b->spares;
@@ -23,10 +23,10 @@ struct batch *net_get_current_batch(struct batches *b)
 
 void net_batch_post_to_mailbox(struct batches *b, struct mailbox *to)
 {
-    /* Call net_get_current_batch although the batch exists, because it also updates whether the
-     * batch must wipe its memory when freed. */
+    /* Call net_get_or_create_open_batch although the batch exists, because it also updates whether
+     * the batch must wipe its memory when freed. */
     if (b->open)
-        mailbox_post(to, &net_get_current_batch(b)->letter);
+        mailbox_post(to, &net_get_or_create_open_batch(b)->letter);
     b->open = NULL;
 }
 
@@ -62,7 +62,7 @@ void net_batch_recycle(struct batches *b, struct batch *spent)
 void net_batches_close(struct batches *b)
 {
     while (b->open || b->spares) {
-        batch_free(net_get_current_batch(b));
+        batch_free(net_get_or_create_open_batch(b));
         b->open = NULL;
     }
 }

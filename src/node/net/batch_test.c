@@ -13,7 +13,7 @@ TEST(batch_counts_each_head_once_also_when_it_is_reused)
     struct http_request http = { .path = SPAN("/a"), .headers = &header, .header_count = 1 };
     const struct net_head head = { .http = &http };
     for (int round = 0; round < 2; round++) {
-        struct batch *b = net_get_current_batch(&batches);
+        struct batch *b = net_get_or_create_open_batch(&batches);
         EXPECT(batch_flow_control_cost(b) == 0);
         http.path = SPAN("/a");
         const struct net_head *first = net_batch_copy_request_head(b, &head);

@@ -118,7 +118,7 @@ void net_notify_when_output_drained(struct net_conn *c)
     }
 }
 
-void net_mark_sensitive(struct net_conn *c)
+void net_conn_enable_buffer_wiping(struct net_conn *c)
 {
     if (c->transport)
         c->transport->secret = c->transport->on->secrets_came = true;

@@ -238,7 +238,7 @@ static void on_mail(void *context)
 
 static void post_commands(struct net_thread *t)
 {
-    net_get_current_batch(&t->batches)->credit = t->credit;
+    net_get_or_create_open_batch(&t->batches)->credit = t->credit;
     t->batches.open->preparsed = t->spent;
     t->credit = 0;
     t->spent = (struct preparsed_list){ 0 };
@@ -283,7 +283,7 @@ void net_thread_start(struct net_thread *t, struct net *net, int handshakers)
 void net_thread_abort_all_conns(struct net_thread *t)
 {
     /* The network thread ignores all commands after ORDER_END. */
-    batch_add_record(net_get_current_batch(&t->batches), ORDER_END);
+    batch_add_record(net_get_or_create_open_batch(&t->batches), ORDER_END);
     while (t->conns)
         on_gone(t, t->conns);
 }

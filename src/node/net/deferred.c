@@ -1,10 +1,10 @@
 /* Deferred responses, which a network thread encodes. They point into the core's memory until
- * net_is_deferred_encoding_done returns true. */
+ * net_threads_have_finished_encoding returns true. */
 #include "node/net/net_thread.h"
 
-struct arena *net_get_deferred_response_arena(struct net_conn *c)
+struct arena *net_get_arena_for_deferred_encoding(struct net_conn *c)
 {
-    return &net_get_current_batch(&c->thread->batches)->arena;
+    return &net_get_or_create_open_batch(&c->thread->batches)->arena;
 }
 
 static struct record *queue_deferred(struct net_conn *c, enum order_kind kind,
@@ -57,13 +57,13 @@ void net_grpc_send_deferred_message(struct net_stream *s, bool respond,
 
 /* A network thread runs commands in order, so its acknowledgement of ORDER_RECALL proves that it
  * has encoded all earlier deferred responses. */
-bool net_is_deferred_encoding_done(struct net *net)
+bool net_threads_have_finished_encoding(struct net *net)
 {
     bool all = true;
     for (int i = 0; i < net->n_threads && !net->ended; i++) {
         struct net_thread *t = &net->threads[i];
         if (t->lent) {
-            batch_add_record(net_get_current_batch(&t->batches), ORDER_RECALL);
+            batch_add_record(net_get_or_create_open_batch(&t->batches), ORDER_RECALL);
             t->lent = false;
             t->recalls++;
         }

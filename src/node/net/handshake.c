@@ -27,7 +27,8 @@ static void handshake_done(struct job *job)
     struct transport *t = h->transport;
     if (t) {
         t->handshake = NULL;
-        transport_on_handshake_step(t, h->err, buf_all(&h->clear), buf_all(&h->wire), h->ended);
+        transport_on_tls_handshake_progress(t, h->err, buf_all(&h->clear), buf_all(&h->wire),
+                                            h->ended);
     } else {
         tls_close(h->tls);
     }

@@ -3,20 +3,20 @@
 #include "base/check.h"
 #include "node/net/net_thread.h"
 
-void io_thread_open(struct io_thread *f, struct runner *runner, struct loop *loop)
+void io_thread_open(struct io_thread *thread, struct runner *runner, struct loop *loop)
 {
-    alloc_heap(&f->heap);
-    pool_open(&f->pool, &f->heap);
-    arena_open(&f->scratch, &f->heap);
-    f->runner = runner;
-    f->batches.like = &f->heap;
-    f->on.options = &f->net->options;
-    f->on.events = &io_thread_events;
-    f->on.flushed = io_thread_report_sent_bytes;
-    f->on.loop = loop;
-    f->on.alloc = &f->heap;
-    f->on.pool = &f->pool.alloc;
-    transports_open(&f->on, &f->all_used);
+    alloc_heap(&thread->heap);
+    pool_open(&thread->pool, &thread->heap);
+    arena_open(&thread->scratch, &thread->heap);
+    thread->runner = runner;
+    thread->batches.like = &thread->heap;
+    thread->on.options = &thread->net->options;
+    thread->on.events = &io_thread_events;
+    thread->on.flushed = io_thread_report_sent_bytes;
+    thread->on.loop = loop;
+    thread->on.alloc = &thread->heap;
+    thread->on.pool = &thread->pool.alloc;
+    transports_open(&thread->on, &thread->all_used);
 }
 
 /* ---- commands from the core ---- */
@@ -86,12 +86,12 @@ static void run_stream_command(const struct batch *b, const struct record *r)
     struct io_thread_stream *s = h2_stream_user(h2);
     if (r->kind == ORDER_WRITE) {
         net_stream_write(&s->local, bytes_of(b, r), r->flag);
-        io_thread_add_written_bytes(s, r->data.len);
+        io_thread_count_bytes_queued_on_stream(s, r->data.len);
     } else if (r->kind == ORDER_WRITE_DEFERRED || r->kind == ORDER_MESSAGE_DEFERRED) {
         send_deferred(&s->local, r);
         /* Add the core thread's estimate of the response's size, not the encoded size. The core
          * thread has counted the estimate, and both threads' byte counts must agree. */
-        io_thread_add_written_bytes(s, r->deferred->bytes);
+        io_thread_count_bytes_queued_on_stream(s, r->deferred->bytes);
     } else if (r->kind == ORDER_GRPC_RESPOND) {
         net_grpc_send_headers(&s->local);
     } else if (r->kind == ORDER_GRPC_FINISH) {
@@ -152,11 +152,11 @@ static void run_command(struct io_thread *f, const struct batch *b, const struct
     else if (r->kind == ORDER_END)
         f->ending = true;
     else if (r->kind == ORDER_RECALL)
-        batch_add_record(net_get_current_batch(&f->batches), EVENT_RECALLED);
+        batch_add_record(net_get_or_create_open_batch(&f->batches), EVENT_RECALLED);
     else if (r->kind == ORDER_RELEASE)
         release_conn(r->far);
     else if (r->kind == ORDER_SECRET)
-        net_mark_sensitive(&r->far->local);
+        net_conn_enable_buffer_wiping(&r->far->local);
     else if (r->far->gone)
         /* The core thread sent this command before it learned that the connection is closed. */
         return;
@@ -231,13 +231,14 @@ static bool exchange(struct io_thread *f)
     return more;
 }
 
-enum runner_next io_thread_iterate(struct io_thread *f)
+enum runner_next io_thread_iterate(struct io_thread *thread)
 {
-    bool more = exchange(f);
-    while (!f->ending && f->unheard > NET_BACKLOG_BYTES_MAX && runner_wait_for_message(f->runner))
-        more = exchange(f);
-    if (f->ending) {
-        shut_down(f);
+    bool more = exchange(thread);
+    while (!thread->ending && thread->unheard > NET_BACKLOG_BYTES_MAX &&
+           runner_wait_for_message(thread->runner))
+        more = exchange(thread);
+    if (thread->ending) {
+        shut_down(thread);
         return RUNNER_END;
     }
     return more ? RUNNER_AGAIN : RUNNER_WAIT;

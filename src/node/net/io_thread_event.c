@@ -4,7 +4,7 @@
 
 static struct batch *batch_of(struct net_conn *local)
 {
-    return net_get_current_batch(&((struct io_thread_conn *)local)->far->batches);
+    return net_get_or_create_open_batch(&((struct io_thread_conn *)local)->far->batches);
 }
 
 /* Pre-parses a REST request into the batch. One read can hold thousands of requests, so those
@@ -211,7 +211,7 @@ const struct net_events io_thread_events = { .secured = on_secured,
  * bytes that the network thread has reported as sent. That covers both the bytes still in a batch
  * and those queued on the network thread. */
 
-void io_thread_add_written_bytes(struct io_thread_stream *s, size_t bytes)
+void io_thread_count_bytes_queued_on_stream(struct io_thread_stream *s, size_t bytes)
 {
     struct io_thread_conn *c = (struct io_thread_conn *)s->local.conn;
     s->local.written += (int64_t)bytes;

@@ -49,7 +49,7 @@ static void on_ready(void *context, int fd, int events)
         finish_linger(l);
 }
 
-void lingering_socket_add(struct net_loop *on, int fd)
+void socket_start_lingering_close(struct net_loop *on, int fd)
 {
     if (!tcp_end(fd)) {
         socket_close(on, fd);

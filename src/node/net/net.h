@@ -143,7 +143,7 @@ void net_adopt_socket(struct net *net, struct net_conn *c, const struct net_sock
 /* Sends the queued responses and closes finished connections, at the end of a loop iteration.
  * Returns true if more work is ready. */
 bool net_flush(struct net *net);
-bool net_last_flush_sent_bytes(
+bool net_did_last_flush_send_data(
     const struct net *net);                        /* true if the last net_flush saw output drain */
 void net_tick(struct net *net);                    /* called every second; enforces timeouts */
 void net_stop_accepting_requests(struct net *net); /* stops accepting new requests */
@@ -185,7 +185,7 @@ size_t net_conn_unsent_bytes(const struct net_conn *c); /* bytes not yet written
 void net_notify_when_output_drained(struct net_conn *c);
 /* Marks the connection as carrying a secret. Shared buffers are wiped at the end of the loop
  * iteration, and its own buffers whenever they are released. */
-void net_mark_sensitive(struct net_conn *c);
+void net_conn_enable_buffer_wiping(struct net_conn *c);
 void net_close_after_flush(struct net_conn *c);
 void net_abort_conn(struct net_conn *c); /* closes at once; no further request is delivered */
 /* Call after the connection's `gone` callback; then c may be freed. */
@@ -194,12 +194,12 @@ void net_release_conn(struct net_conn *c);
 /* ---- deferred.c: responses that a connection's network thread encodes ----
  *
  * Allocate the struct deferred, and the data that it points to, from
- * net_get_deferred_response_arena. It may also point to other memory that the caller leaves
- * unchanged until net_is_deferred_encoding_done returns true. */
+ * net_get_arena_for_deferred_encoding. It may also point to other memory that the caller leaves
+ * unchanged until net_threads_have_finished_encoding returns true. */
 
 /* Returns the arena for responses that a network thread will encode (deferred responses). It is
  * valid for this loop iteration. The connection must belong to a network thread. */
-struct arena *net_get_deferred_response_arena(struct net_conn *c);
+struct arena *net_get_arena_for_deferred_encoding(struct net_conn *c);
 void net_send_deferred_http1_response(struct net_conn *c, int status,
                                       const struct http_header *headers, size_t n,
                                       const struct deferred *body, bool keep_open);
@@ -209,7 +209,7 @@ void net_grpc_send_deferred_message(struct net_stream *s, bool send_headers,
                                     const struct deferred *message);
 /* Returns true if the network threads have encoded or dropped all responses handed to them so far.
  * Otherwise returns false, and the event loop is woken once they have. */
-bool net_is_deferred_encoding_done(struct net *net);
+bool net_threads_have_finished_encoding(struct net *net);
 
 /* ---- stream.c: responses on an HTTP/2 stream ---- */
 

@@ -115,8 +115,8 @@ void transports_close(struct net_loop *l); /* call after all transports are free
 void transport_open(struct net_loop *l, struct net_conn *c, const struct net_socket *socket);
 void transport_free(struct transport *t); /* call after the connection's `gone` callback */
 void transport_abort(struct transport *t);
-void transport_on_handshake_step(struct transport *t, enum err e, struct span plaintext,
-                                 struct span to_send, bool ended);
+void transport_on_tls_handshake_progress(struct transport *t, enum err e, struct span plaintext,
+                                         struct span to_send, bool ended);
 
 /* Queues the transport for processing at the end of the loop iteration. */
 static inline void transport_mark_dirty(struct transport *t)
@@ -157,7 +157,7 @@ void transports_check_timeouts(struct net_loop *l);
 /* ---- handshake.c ---- */
 
 /* Passes the bytes and the TLS state to a handshake thread, which returns the result through
- * transport_on_handshake_step. */
+ * transport_on_tls_handshake_progress. */
 void tls_handshake_submit_input(struct transport *t, struct span in);
 void tls_handshake_abandon(struct transport *t); /* the TLS state is freed when the job returns */
 void tls_handshake_open_thread_pool(struct net_loop *l);
@@ -165,7 +165,7 @@ void tls_handshake_stop_thread_pool(struct net_loop *l);
 
 /* ---- linger.c ---- */
 
-void lingering_socket_add(struct net_loop *l, int fd);
+void socket_start_lingering_close(struct net_loop *l, int fd);
 void lingering_sockets_check_timeouts(struct net_loop *l);
 void lingering_sockets_close_all(struct net_loop *l);
 void socket_close(struct net_loop *l, int fd); /* closes without lingering */

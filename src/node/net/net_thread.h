@@ -132,7 +132,7 @@ struct batches {
 };
 
 struct batch *
-net_get_current_batch(struct batches *b); /* returns the open batch, creating it if needed */
+net_get_or_create_open_batch(struct batches *b); /* returns the open batch, creating it if needed */
 void net_batch_post_to_mailbox(struct batches *b, struct mailbox *to);
 void net_batch_recycle(struct batches *b, struct batch *spent);
 void net_batches_close(struct batches *b);
@@ -233,7 +233,7 @@ void net_thread_finish_stream(struct net_stream *s); /* called when the response
 
 static inline struct record *net_thread_add_command(struct net_conn *c, enum order_kind kind)
 {
-    struct record *r = batch_add_record(net_get_current_batch(&c->thread->batches), kind);
+    struct record *r = batch_add_record(net_get_or_create_open_batch(&c->thread->batches), kind);
     r->far = c->far;
     return r;
 }
@@ -243,7 +243,7 @@ static inline struct record *net_thread_add_command(struct net_conn *c, enum ord
 static inline struct record *net_thread_match_last_command(struct net_stream *s,
                                                            enum order_kind kind)
 {
-    struct batch *b = net_get_current_batch(&s->conn->thread->batches);
+    struct batch *b = net_get_or_create_open_batch(&s->conn->thread->batches);
     struct record *r = b->records.n ? &b->records.items[b->records.n - 1] : NULL;
     return r && r->kind == kind && r->stream == s->id && r->far == s->conn->far ? r : NULL;
 }
@@ -268,8 +268,8 @@ struct io_thread_conn {
 };
 
 extern const struct net_events io_thread_events;
-void io_thread_open(struct io_thread *f, struct runner *runner, struct loop *loop);
-enum runner_next io_thread_iterate(struct io_thread *f);
-void io_thread_add_written_bytes(struct io_thread_stream *s, size_t bytes);
+void io_thread_open(struct io_thread *thread, struct runner *runner, struct loop *loop);
+enum runner_next io_thread_iterate(struct io_thread *thread);
+void io_thread_count_bytes_queued_on_stream(struct io_thread_stream *s, size_t bytes);
 void io_thread_report_sent_bytes(
     struct net_conn *local); /* reports to the core how many bytes have been sent */

@@ -12,7 +12,7 @@ static struct record *add_command(struct net_stream *s, enum order_kind kind)
 
 static struct batch *batch_of(const struct net_stream *s)
 {
-    return net_get_current_batch(&s->conn->thread->batches);
+    return net_get_or_create_open_batch(&s->conn->thread->batches);
 }
 
 static void finish(struct net_stream *s)

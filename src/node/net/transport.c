@@ -63,7 +63,7 @@ void transport_free(struct transport *t)
     struct net_loop *l = t->on;
     CHECK(t->gone && !t->h2);
     if (t->said_all && !t->heard_all)
-        lingering_socket_add(l, t->fd);
+        socket_start_lingering_close(l, t->fd);
     else
         socket_close(l, t->fd);
     if (t->http1)
@@ -137,8 +137,8 @@ static void on_decrypted(struct transport *t, enum err e, struct span clear, boo
         on_end_of_input(t);
 }
 
-void transport_on_handshake_step(struct transport *t, enum err e, struct span clear,
-                                 struct span wire, bool ended)
+void transport_on_tls_handshake_progress(struct transport *t, enum err e, struct span clear,
+                                         struct span wire, bool ended)
 {
     if (t->gone)
         return;

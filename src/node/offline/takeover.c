@@ -319,7 +319,7 @@ static enum err install_replacement(const char *dir, char *why)
     return e;
 }
 
-bool data_dir_convert_for_startup(const struct params *p)
+bool data_dir_force_new_cluster_or_convert_etcd(const struct params *p)
 {
     struct alloc heap;
     alloc_heap(&heap);

@@ -296,31 +296,32 @@ static void token_renewed(struct job *job)
     vault_request_close(p->node, r);
 }
 
-void vault_cache_tick(struct vault_cache *p)
+void vault_cache_tick(struct vault_cache *cache)
 {
     int64_t now_ms = loop_lasting_ms();
-    int64_t stamp = cipher_file_stamp(p->node->params.reference_vault_token_file);
+    int64_t stamp = cipher_file_stamp(cache->node->params.reference_vault_token_file);
     size_t kept = 0;
-    resume_waiters(p, NULL);
-    for (size_t i = 0; i < p->entries.n; i++) {
-        struct entry *e = p->entries.items[i];
+    resume_waiters(cache, NULL);
+    for (size_t i = 0; i < cache->entries.n; i++) {
+        struct entry *e = cache->entries.items[i];
         if (!e->request && now_ms < e->ends_ms && now_ms >= e->renew_ms)
-            renew(p, e);
+            renew(cache, e);
         if (e->request || now_ms < e->ends_ms || now_ms < e->until_ms + PROVIDER_WAIT_MS)
-            p->entries.items[kept++] = e;
+            cache->entries.items[kept++] = e;
         else
             close_entry(e);
     }
-    p->entries.n = kept;
-    if (!p->token_request && (now_ms >= p->token_ms || stamp != p->token_stamp)) {
-        p->token_stamp = stamp;
-        p->token_request = submit(p, SPAN("auth/token/renew-self"), SPAN("{}"), token_renewed, p);
+    cache->entries.n = kept;
+    if (!cache->token_request && (now_ms >= cache->token_ms || stamp != cache->token_stamp)) {
+        cache->token_stamp = stamp;
+        cache->token_request =
+            submit(cache, SPAN("auth/token/renew-self"), SPAN("{}"), token_renewed, cache);
     }
 }
 
-size_t vault_cache_count(const struct vault_cache *p)
+size_t vault_cache_count(const struct vault_cache *cache)
 {
-    return p->entries.n;
+    return cache->entries.n;
 }
 
 struct vault_cache *vault_cache_open(struct node *n)
@@ -331,15 +332,15 @@ struct vault_cache *vault_cache_open(struct node *n)
     return p;
 }
 
-void vault_cache_close(struct vault_cache *p)
+void vault_cache_close(struct vault_cache *cache)
 {
-    struct alloc *alloc = &p->node->alloc;
-    atomic_store(&p->stop, true);
-    thread_close(p->worker);
-    for (size_t i = 0; i < p->entries.n; i++)
-        close_entry(p->entries.items[i]);
-    vault_request_close(p->node, p->token_request);
-    VEC_CLOSE(&p->entries, alloc);
-    VEC_CLOSE(&p->waiters, alloc);
-    mem_free(alloc, p, sizeof(*p));
+    struct alloc *alloc = &cache->node->alloc;
+    atomic_store(&cache->stop, true);
+    thread_close(cache->worker);
+    for (size_t i = 0; i < cache->entries.n; i++)
+        close_entry(cache->entries.items[i]);
+    vault_request_close(cache->node, cache->token_request);
+    VEC_CLOSE(&cache->entries, alloc);
+    VEC_CLOSE(&cache->waiters, alloc);
+    mem_free(alloc, cache, sizeof(*cache));
 }

@@ -34,8 +34,8 @@ bool registry_authorize_read(const struct call_request *request, struct span ns,
 {
     struct arena *turn = &request->call->node->turn;
     return !request->auth_enabled ||
-           call_is_item_allowed(request,
-                                registry_service_acl_resource(CALL_READ, ns, service, turn));
+           call_may_access_list_item(request,
+                                     registry_service_acl_resource(CALL_READ, ns, service, turn));
 }
 
 enum call_consistency registry_consistency_level_for_writes(const struct node *n)

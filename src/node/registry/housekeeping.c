@@ -27,14 +27,14 @@ static void retire(void *context, const struct catalog_instance *i)
 
 /* Proposes a new hash for each namespace whose list of services has changed. To avoid duplicate
  * proposals, it then does nothing until that write is applied or a second has passed. */
-void registry_write_service_list_hashes(struct node *n)
+void registry_propose_service_list_hash_updates(struct node *n)
 {
     struct registry *d = n->state.registry;
     if (!d->lists_due || loop_now_ms(n->loop) < d->lists_again_ms)
         return;
     struct txn t = { .arena = &n->turn };
     d->lists_due = false;
-    catalog_add_service_list_hashes_to_txn(d->catalog, &t);
+    catalog_add_service_list_hash_updates(d->catalog, &t);
     if (!t.n_ops)
         return;
     d->lists_again_ms = loop_now_ms(n->loop) + NODE_TICK_MS;
@@ -51,11 +51,11 @@ void registry_resync_blocking_query_indexes(struct node *n)
         slog(SLOG_DEBUG, "cannot realign the indexes of queries", "count=%zu", t.n_ops);
 }
 
-void housekeeping_on_catalog_changed(struct node *n)
+void registry_mark_service_list_hashes_stale(struct node *n)
 {
     struct registry *d = n->state.registry;
     const struct catalog_invalidated_query *touched;
-    size_t count = catalog_get_invalidated_queries(d->catalog, &touched);
+    size_t count = catalog_get_blocking_queries_to_wake(d->catalog, &touched);
     for (size_t i = 0; i < count; i++) {
         d->lists_due = d->lists_due || touched[i].service.len;
         if (touched[i].lists)
@@ -63,7 +63,7 @@ void housekeeping_on_catalog_changed(struct node *n)
     }
 }
 
-void registry_run_housekeeping(struct node *n)
+void registry_purge_expired_instances_step(struct node *n)
 {
     struct registry *d = n->state.registry;
     struct round r = { .node = n,

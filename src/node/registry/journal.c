@@ -180,7 +180,7 @@ static void make_batch(struct node *n, uint64_t after, struct buf *out)
 {
     buf_u64(out, 0);
     buf_u64(out, (uint64_t)loop_wall_now_ms());
-    provisional_encode_entries(registry_get_provisional_writes(n), after, SIZE_MAX, out);
+    provisional_encode_pending_writes(registry_get_provisional_writes(n), after, SIZE_MAX, out);
     size_t end = out->len;
     memset(buf_room(out, BLOCK), 0, BLOCK);
     out->len = 4;

@@ -23,7 +23,7 @@ static void end_group(struct node *n, struct span group, uint64_t newest, size_t
 {
     n->metrics.provisional_dropped += losers;
     provisional_remove_merged_writes(registry_get_mutable_provisional_writes(n), group, newest);
-    registry_publish_provisional_changes(n);
+    registry_notify_of_provisional_changes(n);
 }
 
 static void on_replied(struct waiter *t, const struct reply *reply)
@@ -59,7 +59,7 @@ static void propose_all(struct node *n)
     for (bool more = true; more;) {
         more = provisional_build_next_merge_txn(registry_get_mutable_provisional_writes(n),
                                                 &n->turn, &m);
-        registry_publish_provisional_changes(n);
+        registry_notify_of_provisional_changes(n);
         if (more && m.txn.n_ops)
             propose(n, &m);
         else if (more)
@@ -74,7 +74,7 @@ static bool has_all_ages(struct node *n)
     bool healing = now - n->state.registry->partition->no_leader_ms < MERGE_WAIT_MS;
     for (size_t i = 0; i < replica_cluster(n)->n && now - since < MERGE_WAIT_MS; i++) {
         const struct partition_peer *p =
-            registry_find_peer_state(n, replica_cluster(n)->members[i].id);
+            registry_find_peer_merge_state(n, replica_cluster(n)->members[i].id);
         if (p && p->answered_ms < since && (healing || peers_connected(n, p->id)))
             return false;
     }
@@ -167,7 +167,7 @@ static int64_t transit_ms(const struct peer_arrivals_dated *reply)
 static void receive_ages(struct node *n, uint64_t from, const struct peer_arrivals *a,
                          int64_t since_ms)
 {
-    struct partition_peer *p = registry_find_peer_state(n, from);
+    struct partition_peer *p = registry_find_peer_merge_state(n, from);
     if (!p || (a->asked_ms && (uint64_t)loop_lasting_ms() - a->asked_ms > PARTITION_REPLY_MS))
         return;
     provisional_apply_peer_write_times(registry_get_provisional_writes(n), a->ages, since_ms);

@@ -53,18 +53,18 @@ struct provisional *registry_get_mutable_provisional_writes(struct node *n)
 {
     const struct member *self = cluster_find_member(n, n->header.member_id);
     if (self)
-        provisional_set_member_index(state(n)->entries,
-                                     (uint8_t)(self - replica_cluster(n)->members + 1));
-    registry_advance_clock(n);
+        provisional_set_own_member_number(state(n)->entries,
+                                          (uint8_t)(self - replica_cluster(n)->members + 1));
+    registry_advance_health_check_clock(n);
     catalog_set_replaying_log(n->state.registry->catalog, false);
-    catalog_clear_invalidated_queries(n->state.registry->catalog);
+    catalog_clear_blocking_queries_to_wake(n->state.registry->catalog);
     return registry_get_provisional_writes(n);
 }
 
-void registry_publish_provisional_changes(struct node *n)
+void registry_notify_of_provisional_changes(struct node *n)
 {
     const struct catalog_invalidated_query *touched;
-    if (catalog_get_invalidated_queries(n->state.registry->catalog, &touched))
+    if (catalog_get_blocking_queries_to_wake(n->state.registry->catalog, &touched))
         subsystems_on_catalog_changed(n, n->state.registry->catalog);
     if (!registry_has_no_provisional_writes(n))
         arm_timer(n);
@@ -72,14 +72,14 @@ void registry_publish_provisional_changes(struct node *n)
 
 /* ---- other members ---- */
 
-struct partition_peer *registry_find_peer_state(struct node *n, uint64_t id)
+struct partition_peer *registry_find_peer_merge_state(struct node *n, uint64_t member_id)
 {
-    const struct member *m = cluster_find_member(n, id);
-    if (!m || id == n->header.member_id)
+    const struct member *m = cluster_find_member(n, member_id);
+    if (!m || member_id == n->header.member_id)
         return NULL;
     struct partition_peer *p = &state(n)->peers[m - replica_cluster(n)->members];
-    if (p->id != id)
-        *p = (struct partition_peer){ .id = id };
+    if (p->id != member_id)
+        *p = (struct partition_peer){ .id = member_id };
     return p;
 }
 
@@ -116,9 +116,9 @@ static void send_entries(struct node *n, uint64_t to, const struct peer_journal_
     buf_open(&entries, &n->alloc);
     f.journal.asked_ms = a->asked_ms;
     f.journal.process = state(n)->process;
-    f.journal.last = provisional_encode_entries(registry_get_provisional_writes(n),
-                                                a->process == state(n)->process ? a->after : 0,
-                                                COPY_BYTES, &entries);
+    f.journal.last = provisional_encode_pending_writes(
+        registry_get_provisional_writes(n), a->process == state(n)->process ? a->after : 0,
+        COPY_BYTES, &entries);
     f.journal.entries = buf_all(&entries);
     if (entries.len && entries.len <= PEER_ANSWER_MAX)
         registry_send_to_peer(n, to, &f);
@@ -132,7 +132,7 @@ static void receive_entries(struct node *n, struct partition_peer *p, const stru
         return;
     enum err e = provisional_load_entries(registry_get_mutable_provisional_writes(n), j->entries,
                                           (int64_t)took_ms / 2, false);
-    registry_publish_provisional_changes(n);
+    registry_notify_of_provisional_changes(n);
     /* Only log a failure to copy the peer's provisional writes. They are not lost, because the
      * member that accepted them still has them. */
     if (e != ERR_OK)
@@ -163,7 +163,7 @@ static bool has_delayed_ages(struct node *n, uint64_t from, const struct peer_fr
 {
     if (f->type != PEER_ARRIVALS || f->arrivals.asked_ms)
         return false;
-    const struct partition_peer *p = registry_find_peer_state(n, from);
+    const struct partition_peer *p = registry_find_peer_merge_state(n, from);
     struct span ages = f->arrivals.ages, question = buf_all(&state(n)->merging.question);
     uint64_t version, asked;
     if (!p || !may_be_delayed(n, p->answered_ms) || !span_u64(&ages, &version))
@@ -179,7 +179,7 @@ static bool on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
     if (f->type == PEER_JOURNAL_ASK)
         send_entries(n, from, &f->journal_ask);
     else if (f->type == PEER_JOURNAL)
-        receive_entries(n, registry_find_peer_state(n, from), &f->journal);
+        receive_entries(n, registry_find_peer_merge_state(n, from), &f->journal);
     else if (!has_delayed_ages(n, from, f))
         return registry_merge_on_peer_frame(n, from, f);
     return true;
@@ -195,14 +195,14 @@ static void send_ages(struct node *n)
     buf_reset(ages);
 }
 
-void registry_record_write_time(struct node *n, const struct catalog_write *w,
-                                const struct catalog_key_parts *key_parts, int64_t accepted_ms,
-                                bool repeat)
+void registry_note_write_time_for_later_merge(struct node *n, const struct catalog_write *w,
+                                              const struct catalog_key_parts *key_parts,
+                                              int64_t accepted_ms, bool write_was_noop)
 {
     provisional_record_check_edit_time(registry_get_provisional_writes(n), w, key_parts,
                                        accepted_ms);
-    provisional_record_write_time(registry_get_provisional_writes(n), w->op, key_parts, accepted_ms,
-                                  repeat ? &state(n)->ages : NULL);
+    provisional_record_write_accept_time(registry_get_provisional_writes(n), w->op, key_parts,
+                                         accepted_ms, write_was_noop ? &state(n)->ages : NULL);
     send_ages(n);
 }
 
@@ -222,9 +222,9 @@ static bool lacks_a_member(struct node *n)
  * If the status is not passing and some member is unreachable, the time is also broadcast at once,
  * because this member may stop before it is asked. A passing status is never broadcast: if the
  * frame were delayed, the status would look newer than it is and could override a later failure. */
-void registry_record_check_update_time(struct node *n, const struct catalog_write *w,
-                                       const struct catalog_key_parts *key_parts,
-                                       int64_t accepted_ms)
+void registry_note_ttl_update_time_for_merge(struct node *n, const struct catalog_write *w,
+                                             const struct catalog_key_parts *key_parts,
+                                             int64_t accepted_ms)
 {
     bool shares = w->status != CATALOG_PASSING && lacks_a_member(n);
     provisional_record_ttl_update_time(registry_get_provisional_writes(n), w, key_parts,
@@ -260,20 +260,21 @@ void registry_on_heartbeat(struct node *n, const struct catalog_instance *i)
 }
 
 bool registry_on_probe_result(struct node *n, const struct catalog_instance *i,
-                              const struct catalog_probe_report *f)
+                              const struct catalog_probe_report *report)
 {
     struct partition *p = state(n);
-    bool good = f->status != CATALOG_CRITICAL, uncommitted = kv_is_standalone_version(i->record);
-    if (good && !f->look && uncommitted)
+    bool good = report->status != CATALOG_CRITICAL,
+         uncommitted = kv_is_standalone_version(i->record);
+    if (good && !report->look && uncommitted)
         provisional_on_heartbeat(registry_get_provisional_writes(n), i);
     if (!registry_is_partitioned(n))
         return uncommitted;
     *(good ? &p->good : &p->bad) += 1;
     /* Trust a failed probe only while at most half of the probes fail. Beyond that, this member's
      * own network is the more likely cause. */
-    provisional_on_probe_result(registry_get_mutable_provisional_writes(n), i, f,
-                                p->bad <= p->good);
-    registry_publish_provisional_changes(n);
+    provisional_record_leaderless_probe_result(registry_get_mutable_provisional_writes(n), i,
+                                               report, p->bad <= p->good);
+    registry_notify_of_provisional_changes(n);
     return true;
 }
 
@@ -288,9 +289,9 @@ static void tick(void *context)
     struct partition *p = state(n);
     if (!registry_catalog(n) || n->state.stopping)
         return;
-    provisional_update_catalog(registry_get_mutable_provisional_writes(n),
-                               replica_leader_id(n) != 0);
-    registry_publish_provisional_changes(n);
+    provisional_show_pending_writes_in_catalog(registry_get_mutable_provisional_writes(n),
+                                               replica_leader_id(n) != 0);
+    registry_notify_of_provisional_changes(n);
     p->journal.failed = false;
     registry_journal_write(n);
     if (replica_leader_id(n)) {
@@ -300,7 +301,7 @@ static void tick(void *context)
     }
     p->no_leader_ms = loop_lasting_ms();
     for (size_t i = 0; i < replica_cluster(n)->n; i++)
-        request_entries(n, registry_find_peer_state(n, replica_cluster(n)->members[i].id));
+        request_entries(n, registry_find_peer_merge_state(n, replica_cluster(n)->members[i].id));
     arm_timer(n);
 }
 

@@ -71,9 +71,9 @@ bool registry_is_loading_remote_catalogs(const struct node *n)
     return !registry_remote_catalogs(n) && own_table(n);
 }
 
-bool registry_lookup_awaits_remote_catalogs(const struct node *n, struct span ns,
-                                            struct span service, const struct span *tags,
-                                            size_t n_tags)
+bool registry_lookup_must_await_remote_catalogs(const struct node *n, struct span ns,
+                                                struct span service, const struct span *tags,
+                                                size_t n_tags)
 {
     return service.len && registry_is_loading_remote_catalogs(n) &&
            !catalog_has_healthy_instance(catalog_find_service(registry_catalog(n), ns, service),
@@ -197,8 +197,8 @@ static void apply_piece(struct remote *r, const struct kv_version *before,
         struct catalog_mirror *m = &r->mirrors[i].of;
         if (!span_is(p.region, r->mirrors[i].name))
             continue;
-        catalog_mirror_apply_change(m, &p, before ? kv_value(before) : SPAN_NONE, kv_value(now),
-                                    now->mod_revision, &r->scratch);
+        catalog_mirror_apply_remote_region_change(m, &p, before ? kv_value(before) : SPAN_NONE,
+                                                  kv_value(now), now->mod_revision, &r->scratch);
         subsystems_on_catalog_changed(r->node, m->catalog);
     }
 }
@@ -355,7 +355,7 @@ static void tick(struct node *n)
     loop_timer_set(n->loop, &r->timer, loop_now_ms(n->loop));
 }
 
-bool registry_load_remote_catalogs(struct node *n)
+bool registry_load_remote_catalogs_step(struct node *n)
 {
     enum { PIECES_MAX = 16 };
     if (!n->state.registry->remote && !n->state.stopping)
@@ -374,7 +374,7 @@ static void mark_touched(struct node *n, const struct catalog *c)
     const struct catalog_invalidated_query *touched;
     if (!r || c != n->state.registry->catalog)
         return;
-    size_t count = catalog_get_invalidated_queries(c, &touched);
+    size_t count = catalog_get_blocking_queries_to_wake(c, &touched);
     for (size_t i = 0; i < count; i++)
         mark_stale(r, touched[i].ns, touched[i].service);
 }

@@ -29,7 +29,7 @@ bool heartbeat_flush_to_members(struct node *n);
 
 /* ---- housekeeping.c ---- */
 
-void housekeeping_on_catalog_changed(struct node *n);
+void registry_mark_service_list_hashes_stale(struct node *n);
 
 /* ---- service_feed.c: subscriptions to services ---- */
 
@@ -44,7 +44,7 @@ void service_feeds_close(struct node *n);
  * local catalog or a copy of another region's. */
 void service_feeds_mark_changed(struct node *n, const struct catalog *c);
 void service_feeds_mark_all_changed(struct node *n);
-bool service_feeds_send_updates(struct node *n);
+bool service_feeds_send_updates_step(struct node *n);
 void service_feeds_tick(struct node *n);
 
 /* ---- the subsystem's state ---- */
@@ -57,8 +57,8 @@ struct registry {
     struct service_counts counted, counting; /* last complete pass, and current pass */
     struct buf counted_to;
     struct service_feeds feeds;
-    /* `clock_ms` is the clock for health checks (registry_clock_ms). `clock_read_ms` is the time at
-     * which that clock was last advanced. */
+    /* `clock_ms` is the clock for health checks (registry_health_check_clock_ms). `clock_read_ms`
+     * is the time at which that clock was last advanced. */
     int64_t clock_ms, clock_read_ms;
     /* Heartbeats received in this loop iteration, to be sent to the other members. */
     struct buf heartbeats;
@@ -80,9 +80,9 @@ struct registry {
 
 /* True if a lookup has to fail over, but the other regions' catalogs are still loading. The local
  * catalog must be ready. */
-bool registry_lookup_awaits_remote_catalogs(const struct node *n, struct span ns,
-                                            struct span service, const struct span *tags,
-                                            size_t n_tags);
+bool registry_lookup_must_await_remote_catalogs(const struct node *n, struct span ns,
+                                                struct span service, const struct span *tags,
+                                                size_t n_tags);
 /* Runs one short step of loading the other regions' catalogs. Returns true if they are fully
  * loaded. */
-bool registry_load_remote_catalogs(struct node *n);
+bool registry_load_remote_catalogs_step(struct node *n);

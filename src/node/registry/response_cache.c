@@ -62,9 +62,9 @@ static struct response_cache_entry *find_or_evict(struct response_cache *all, st
     return oldest;
 }
 
-struct response_cache_entry *response_cache_acquire_entry(struct response_cache *cache,
-                                                          struct alloc *alloc, struct span key,
-                                                          const uint64_t version[2], bool *old)
+struct response_cache_entry *
+response_cache_find_or_create_entry(struct response_cache *cache, struct alloc *alloc,
+                                    struct span key, const uint64_t version[2], bool *old)
 {
     if (cache->bytes > RESPONSE_CACHE_BYTES)
         trim(cache);
@@ -81,18 +81,18 @@ struct response_cache_entry *response_cache_acquire_entry(struct response_cache 
     return s;
 }
 
-void response_cache_abandon_entry(struct response_cache *cache, struct response_cache_entry *s)
+void response_cache_abandon_entry(struct response_cache *cache, struct response_cache_entry *entry)
 {
-    cache->bytes += size_of(s);
-    clear_entry(cache, s);
+    cache->bytes += size_of(entry);
+    clear_entry(cache, entry);
 }
 
-bool response_cache_commit_entry(struct response_cache *cache, struct response_cache_entry *s,
-                                 bool zips)
+bool response_cache_finish_and_gzip_entry(struct response_cache *cache,
+                                          struct response_cache_entry *entry, bool zips)
 {
-    bool zipped = zips && s->body.len >= GZIP_BYTES_MIN && s->body.len <= GZIP_BYTES_MAX;
-    if (zipped && !s->zipped.len)
-        gzip_compress(buf_all(&s->body), &s->zipped);
-    cache->bytes += size_of(s);
+    bool zipped = zips && entry->body.len >= GZIP_BYTES_MIN && entry->body.len <= GZIP_BYTES_MAX;
+    if (zipped && !entry->zipped.len)
+        gzip_compress(buf_all(&entry->body), &entry->zipped);
+    cache->bytes += size_of(entry);
     return zipped;
 }

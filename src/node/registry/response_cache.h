@@ -26,15 +26,15 @@ struct response_cache {
 };
 
 /* Returns the cache entry for the key `key`. Sets *miss if the entry is new or out of date;
- * the caller must then fill in its body. The caller must call response_cache_commit_entry
+ * the caller must then fill in its body. The caller must call response_cache_finish_and_gzip_entry
  * afterwards. */
-struct response_cache_entry *response_cache_acquire_entry(struct response_cache *cache,
-                                                          struct alloc *alloc, struct span key,
-                                                          const uint64_t version[2], bool *miss);
+struct response_cache_entry *
+response_cache_find_or_create_entry(struct response_cache *cache, struct alloc *alloc,
+                                    struct span key, const uint64_t version[2], bool *miss);
 /* Finishes a cache entry after its body has been filled in, and compresses the body if that is
- * useful. Returns true if the caller should send s->zipped instead of s->body. */
-bool response_cache_commit_entry(struct response_cache *cache, struct response_cache_entry *s,
-                                 bool accepts_gzip);
-/* Called instead of response_cache_commit_entry if the response could not be written. */
-void response_cache_abandon_entry(struct response_cache *cache, struct response_cache_entry *s);
+ * useful. Returns true if the caller should send entry->zipped instead of entry->body. */
+bool response_cache_finish_and_gzip_entry(struct response_cache *cache,
+                                          struct response_cache_entry *entry, bool accepts_gzip);
+/* Called instead of response_cache_finish_and_gzip_entry if the response could not be written. */
+void response_cache_abandon_entry(struct response_cache *cache, struct response_cache_entry *entry);
 void response_cache_clear(struct response_cache *cache);

@@ -8,10 +8,10 @@ static bool is_cached(struct response_cache *all, struct alloc *heap, const char
     static const uint64_t state[2] = { 1, 1 };
     bool miss;
     struct response_cache_entry *s =
-        response_cache_acquire_entry(all, heap, span_text(key), state, &miss);
+        response_cache_find_or_create_entry(all, heap, span_text(key), state, &miss);
     if (miss)
         buf_room(&s->body, size);
-    response_cache_commit_entry(all, s, false);
+    response_cache_finish_and_gzip_entry(all, s, false);
     return !miss;
 }
 

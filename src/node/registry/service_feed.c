@@ -79,7 +79,8 @@ static void send_full_state(struct node *n, struct push_feed *u)
 {
     struct service_sent_state now;
     struct buf b;
-    if (registry_lookup_awaits_remote_catalogs(n, u->of->topic.ns, u->of->topic.service, NULL, 0)) {
+    if (registry_lookup_must_await_remote_catalogs(n, u->of->topic.ns, u->of->topic.service, NULL,
+                                                   0)) {
         u->behind = true;
         return;
     }
@@ -96,7 +97,7 @@ static void refresh_feed(struct node *n, struct feed *f)
     struct service_sent_state now;
     struct arena memory;
     struct buf b;
-    if (registry_lookup_awaits_remote_catalogs(n, f->topic.ns, f->topic.service, NULL, 0))
+    if (registry_lookup_must_await_remote_catalogs(n, f->topic.ns, f->topic.service, NULL, 0))
         /* Wait for the other regions' catalogs. All feeds are refreshed when these have loaded. */
         return;
     buf_open(&b, &n->alloc);
@@ -115,7 +116,7 @@ static void refresh_feed(struct node *n, struct feed *f)
     buf_close(&b);
 }
 
-bool service_feeds_send_updates(struct node *n)
+bool service_feeds_send_updates_step(struct node *n)
 {
     struct service_feeds *all = feeds_of(n);
     if (!registry_catalog(n) || !all->due)
@@ -159,7 +160,7 @@ void service_feeds_mark_changed(struct node *n, const struct catalog *c)
     const struct catalog_invalidated_query *touched;
     if (!feeds_of(n)->by_name.n || !c)
         return;
-    size_t count = catalog_get_invalidated_queries(c, &touched);
+    size_t count = catalog_get_blocking_queries_to_wake(c, &touched);
     for (size_t i = 0; i < count; i++) {
         struct feed *f =
             touched[i].service.len ? find_feed(n, touched[i].ns, touched[i].service) : NULL;

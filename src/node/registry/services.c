@@ -50,7 +50,7 @@ static bool awaits_other_regions(const struct node *n, const struct service_requ
     if (s->region.len)
         return registry_is_loading_remote_catalogs(n);
     return s->verb == SERVICE_INSTANCES && !s->any &&
-           registry_lookup_awaits_remote_catalogs(n, s->ns, s->name, s->tags, s->n_tags);
+           registry_lookup_must_await_remote_catalogs(n, s->ns, s->name, s->tags, s->n_tags);
 }
 
 static void on_encoded(struct call *call, void *context, const struct encoded *result)
@@ -71,7 +71,7 @@ static void respond_from_catalog(struct call_request *request)
                                  .context = request };
     struct http_answer *a = ARENA_NEW(&call->arena, struct http_answer);
     if (!view.catalog || (awaits_other_regions(call->node, call->rest->service) &&
-                          !registry_load_remote_catalogs(call->node))) {
+                          !registry_load_remote_catalogs_step(call->node))) {
         call_refuse_http(call, ERR_UNHEALTHY, "the list of services is being read");
         return;
     }
@@ -327,6 +327,6 @@ const struct subsystem services_subsystem = { .name = "services",
                                               .ours_alone = true,
                                               .catalog = service_feeds_mark_changed,
                                               .installed = service_feeds_mark_all_changed,
-                                              .iteration = service_feeds_send_updates,
+                                              .iteration = service_feeds_send_updates_step,
                                               .tick = tick,
                                               .measure = measure };

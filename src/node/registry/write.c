@@ -109,13 +109,13 @@ static void cancel_waits(struct call_request *request)
 
 static void finish(struct registry_work *w, enum err e)
 {
-    call_detach_request(w->request);
+    call_detach_request_without_response(w->request);
     if (e == ERR_OK && !w->call->waiter.dry_run) {
         struct node *n = w->call->node;
         record_heartbeat(n, &w->ask);
         if (w->ask.op == CATALOG_CHECK_UPDATE && !w->stored.stored &&
             registry_allows_provisional_writes(n))
-            registry_record_check_update_time(n, &w->ask, &w->place, w->accepted_ms);
+            registry_note_ttl_update_time_for_merge(n, &w->ask, &w->place, w->accepted_ms);
     }
     w->done(w->call, e);
 }
@@ -161,7 +161,7 @@ static void add_to_journal(struct registry_work *w)
         await_journal_room(w);
         return;
     }
-    registry_publish_provisional_changes(n);
+    registry_notify_of_provisional_changes(n);
     audit_log_sensitive_read(w->call, "provisional", names, &w->instance.key, 1, e);
     w->stored.stored = stored;
     if (e == ERR_OK)
@@ -277,7 +277,7 @@ static void accept_provisionally(void *context)
         finish(w, ERR_OK);
         return;
     }
-    call_detach_request(&w->commit);
+    call_detach_request_without_response(&w->commit);
     w->call->provisional = true;
     submit(w, &w->provisional, &ops, CALL_LOCAL);
 }
@@ -329,7 +329,7 @@ static void succeed(struct registry_work *w, bool repeat)
         w->ask.record = NULL;
     if (w->ask.op != CATALOG_CHECK_UPDATE && registry_allows_provisional_writes(n) &&
         registry_catalog(n) && !w->call->waiter.dry_run)
-        registry_record_write_time(n, &w->ask, &w->place, w->accepted_ms, repeat);
+        registry_note_write_time_for_later_merge(n, &w->ask, &w->place, w->accepted_ms, repeat);
     finish(w, ERR_OK);
 }
 

@@ -55,7 +55,7 @@ enum err auto_join_start(struct node *n, const struct raft_member *members, size
     return e;
 }
 
-bool auto_join_no_peer_has_cluster(const struct node *n)
+bool auto_join_all_peers_report_no_cluster(const struct node *n)
 {
     const struct peers *p = n->state.replica->peers;
     if (!p->o.auto_join || n->header.member_id)

@@ -348,7 +348,7 @@ void forward_process_reads(struct node *n)
         forward_queued_reads(n);
     replica_update_staleness(n); /* so that the responses report the age of their read index */
     serve_ready(n);
-    if (replica_is_stalled(n))
+    if (replica_is_stuck_applying_entries(n))
         fail_stalled_reads(n);
 }
 
@@ -557,7 +557,7 @@ void forward_expire_requests(struct node *n)
     size_t kept = 0, count = f->gathered.n;
     for (size_t i = 0; i < count; i++) {
         struct reader r = f->gathered.items[i];
-        if (r.since_ms >= before && !waiter_required_leader_is_missing(n, r.waiter))
+        if (r.since_ms >= before && !waiter_must_fail_for_lack_of_leader(n, r.waiter))
             f->gathered.items[kept++] = r;
         else
             refuse_reader(n, &r, n->state.replica->update.leader ? ERR_TIMEOUT : ERR_NO_LEADER);

@@ -27,66 +27,66 @@ struct region_conn *region_conn_open(struct node *n, const char *url, void *owne
     return o->line;
 }
 
-bool region_conn_set_address(struct region_conn *l, const char *url)
+bool region_conn_set_address(struct region_conn *conn, const char *url)
 {
-    return peer_out_set_next_address(l->out, span_text(url));
+    return peer_out_set_next_address(conn->out, span_text(url));
 }
 
-void region_conn_close(struct region_conn *l)
+void region_conn_close(struct region_conn *conn)
 {
-    l->owner = NULL;
-    if (l->out) {
-        l->out->gone = true;
-        if (l->link->n)
-            link_mark_broken(l->link, "it is not wanted any more");
-        peers_schedule_tick(l->out->p, loop_now_ms(l->out->p->n->loop));
+    conn->owner = NULL;
+    if (conn->out) {
+        conn->out->gone = true;
+        if (conn->link->n)
+            link_mark_broken(conn->link, "it is not wanted any more");
+        peers_schedule_tick(conn->out->p, loop_now_ms(conn->out->p->n->loop));
     } else {
-        link_mark_broken(l->link, "it is not wanted any more");
+        link_mark_broken(conn->link, "it is not wanted any more");
     }
 }
 
 /* ---- connections in either direction ---- */
 
-void region_conn_finish_handshake(struct region_conn *l)
+void region_conn_finish_handshake(struct region_conn *conn)
 {
-    l->link->frame_max = PEER_FRAME_MAX;
-    if (l->out)
-        peer_out_mark_up(l->out);
+    conn->link->frame_max = PEER_FRAME_MAX;
+    if (conn->out)
+        peer_out_mark_up(conn->out);
 }
 
-void region_conn_send(struct region_conn *l, struct span frame)
+void region_conn_send(struct region_conn *conn, struct span frame)
 {
-    if (l->link->n && !l->link->broken)
-        link_send(l->link, &(struct peer_frame){ PEER_REGION, .region = { frame } });
+    if (conn->link->n && !conn->link->broken)
+        link_send(conn->link, &(struct peer_frame){ PEER_REGION, .region = { frame } });
 }
 
-void region_conn_flush(struct region_conn *l)
+void region_conn_flush(struct region_conn *conn)
 {
-    if (l->link->n && link_queued_bytes(l->link))
-        link_flush(l->link);
+    if (conn->link->n && link_queued_bytes(conn->link))
+        link_flush(conn->link);
 }
 
-size_t region_conn_queued_bytes(const struct region_conn *l)
+size_t region_conn_queued_bytes(const struct region_conn *conn)
 {
-    return link_queued_bytes(l->link);
+    return link_queued_bytes(conn->link);
 }
 
-bool region_conn_has_partial_frame(const struct region_conn *l)
+bool region_conn_has_partial_frame(const struct region_conn *conn)
 {
-    const struct link *k = l->link;
+    const struct link *k = conn->link;
     return k->n && k->reader.part.len && !k->reader.taken &&
            loop_now_ms(k->n->loop) - k->read_ms < PEER_SILENCE_MS;
 }
 
-void region_conn_disconnect(struct region_conn *l, const char *why)
+void region_conn_disconnect(struct region_conn *conn, const char *why)
 {
-    if (l->link->n)
-        link_mark_broken(l->link, why);
+    if (conn->link->n)
+        link_mark_broken(conn->link, why);
 }
 
-int64_t region_conn_round_trip_us(const struct region_conn *l)
+int64_t region_conn_round_trip_us(const struct region_conn *conn)
 {
-    return l->link->n ? tcp_round_trip_us(l->link->fd) : -1;
+    return conn->link->n ? tcp_round_trip_us(conn->link->fd) : -1;
 }
 
 /* ---- events from the peer transport ---- */

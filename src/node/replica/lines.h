@@ -37,17 +37,17 @@ bool region_conn_has_listener(const struct node *n); /* true if this member list
  * address. */
 struct region_conn *region_conn_open(struct node *n, const char *url, void *owner);
 /* Sets the address for the next connection attempt. Returns false if url is not valid. */
-bool region_conn_set_address(struct region_conn *l, const char *url);
-void region_conn_close(struct region_conn *l); /* no more callbacks run for this connection */
+bool region_conn_set_address(struct region_conn *conn, const char *url);
+void region_conn_close(struct region_conn *conn); /* no more callbacks run for this connection */
 /* Completes the handshake: the connection stays open and may carry full-size frames. */
-void region_conn_finish_handshake(struct region_conn *l);
+void region_conn_finish_handshake(struct region_conn *conn);
 /* Queues a frame. It is sent by region_conn_flush, or at the end of the loop iteration. */
-void region_conn_send(struct region_conn *l, struct span frame);
-void region_conn_flush(struct region_conn *l);
-size_t region_conn_queued_bytes(const struct region_conn *l);
+void region_conn_send(struct region_conn *conn, struct span frame);
+void region_conn_flush(struct region_conn *conn);
+size_t region_conn_queued_bytes(const struct region_conn *conn);
 /* True if a long frame is still arriving and delays the frames behind it. */
-bool region_conn_has_partial_frame(const struct region_conn *l);
+bool region_conn_has_partial_frame(const struct region_conn *conn);
 /* Closes the socket; an outgoing connection then reconnects. The string `why` must outlive the
  * connection. */
-void region_conn_disconnect(struct region_conn *l, const char *why);
-int64_t region_conn_round_trip_us(const struct region_conn *l); /* -1 if unknown */
+void region_conn_disconnect(struct region_conn *conn, const char *why);
+int64_t region_conn_round_trip_us(const struct region_conn *conn); /* -1 if unknown */

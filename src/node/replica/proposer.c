@@ -162,7 +162,7 @@ static enum err propose(struct node *n, const struct request *r, struct proposal
         t->waiting++;
         p.note = t->ops->note ? t->ops->note(t, r) : NULL;
     }
-    if (p.planned && write_turn_queue_if_blocked(
+    if (p.planned && write_turn_hold_write_if_it_must_wait(
                          n, span_from(buf_all(&n->state.replica->commands), start), &p)) {
         n->state.replica->commands.len = start;
     } else {
@@ -186,7 +186,7 @@ enum err replica_propose_planned(struct node *n, const struct request *r, struct
 
 enum err replica_propose_txn(struct node *n, const struct txn *t)
 {
-    if (replica_is_stalled(n) && !replica_is_leader(n))
+    if (replica_is_stuck_applying_entries(n) && !replica_is_leader(n))
         return ERR_UNHEALTHY;
     struct request r = txn_to_request(t, true);
     enum err e = request_check(&r, &n->turn);
@@ -257,7 +257,8 @@ enum err proposer_add_forwarded(struct node *n, struct span command, struct prop
         return ERR_NO_LEADER;
     if (replica_is_overloaded(n, false))
         return ERR_TOO_MANY_REQUESTS;
-    return write_turn_queue_if_blocked(n, command, &p) ? ERR_OK : add_command(n, command, p);
+    return write_turn_hold_write_if_it_must_wait(n, command, &p) ? ERR_OK
+                                                                 : add_command(n, command, p);
 }
 
 enum err proposer_add_released(struct node *n, struct span command, struct proposal p)
@@ -448,7 +449,7 @@ static void submitted_fail(struct node *n, size_t count, enum err e)
 void proposer_fail_all(struct node *n)
 {
     struct awaited *first;
-    write_turn_fail_all(n);
+    write_turn_fail_all_held_writes(n);
     large_delete_abort(n, ERR_TIMEOUT);
     submitted_fail(n, n->state.replica->submitted.n, ERR_STOPPED);
     while ((first = proposal_queue_peek(&n->state.replica->awaited)) != NULL) {
@@ -552,8 +553,8 @@ static void fail_invalidated(struct node *n)
     for (size_t i = 0, start = 0; i < n->state.replica->submitted.n; i++) {
         struct proposal p = n->state.replica->submitted.items[i];
         size_t end = n->state.replica->command_ends.items[i];
-        if (p.refused ||
-            (!replica_is_leader(n) && (p.own || waiter_required_leader_is_missing(n, p.waiter)))) {
+        if (p.refused || (!replica_is_leader(n) &&
+                          (p.own || waiter_must_fail_for_lack_of_leader(n, p.waiter)))) {
             voids[n_void++] = p;
         } else {
             memmove(n->state.replica->commands.data + bytes,
@@ -644,7 +645,7 @@ static void disk_done(struct job *job)
     }
     n->metrics.batches++;
     n->metrics.log_bytes += d->records.len;
-    store_space_add_log_bytes(n, d->records.len);
+    store_space_on_log_appended(n, d->records.len);
     histogram_add(&n->metrics.sync_seconds, d->took_us);
     histogram_add(&n->metrics.fine_sync_seconds, d->took_us);
     if (!d->number) /* only a commit record: Raft has stored nothing since startup */
@@ -717,9 +718,9 @@ void proposer_process_pending(struct node *n)
     exclude_startup_from_leaderless_time(n);
     schedule_commit_record(n);
     leasing_retry_renewals(n);
-    write_turn_advance(n);
+    write_turn_rotate_and_release_held_writes(n);
     submit(n);
-    write_turn_send_frames(n);
+    write_turn_announce_start_or_end(n);
     start_disk_write(n);
     request_fences(n);
     n->state.replica->has_new_work = false;

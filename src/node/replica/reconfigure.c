@@ -44,19 +44,19 @@ struct reconfigure {
 
 /* ---- building the new membership ---- */
 
-void membership_builder_add(struct membership_builder *w, uint64_t id, unsigned votes,
+void membership_builder_add(struct membership_builder *builder, uint64_t id, unsigned votes,
                             const struct peer_info *info)
 {
     votes &= RAFT_VOTER | RAFT_INVITED;
-    w->members[w->n] = (struct raft_member){ .id = id, .votes = votes };
-    peer_info_encode(info, &w->infos);
-    w->ends[w->n++] = w->infos.len;
+    builder->members[builder->n] = (struct raft_member){ .id = id, .votes = votes };
+    peer_info_encode(info, &builder->infos);
+    builder->ends[builder->n++] = builder->infos.len;
 }
 
-void membership_builder_finish(struct membership_builder *w)
+void membership_builder_finish(struct membership_builder *builder)
 {
-    for (size_t i = 0, start = 0; i < w->n; start = w->ends[i++])
-        w->members[i].info = span_of(w->infos.data + start, w->ends[i] - start);
+    for (size_t i = 0, start = 0; i < builder->n; start = builder->ends[i++])
+        builder->members[i].info = span_of(builder->infos.data + start, builder->ends[i] - start);
 }
 
 static bool url_taken(const struct node *n, struct span url, uint64_t but)
@@ -496,9 +496,9 @@ struct reconfigure *reconfigure_begin(struct node *n, const struct request *r,
     return x;
 }
 
-void reconfigure_cancel_callback(struct reconfigure *x)
+void reconfigure_cancel_callback(struct reconfigure *change)
 {
-    x->done = NULL;
+    change->done = NULL;
 }
 
 /* True if a retry failed only because an earlier attempt had already made the change, as with
@@ -594,7 +594,7 @@ void reconfigure_on_timer(void *context)
     CHECK(context != NULL);
 }
 
-void reconfigure_advance_requests(struct node *n)
+void reconfigure_membership_changes_step(struct node *n)
 {
     size_t kept = 0;
     for (size_t i = 0; i < n->state.replica->reconfigures.n; i++) {

@@ -25,10 +25,10 @@ struct membership_builder {
     struct buf infos;
     size_t ends[RAFT_MEMBERS_MAX];
 };
-void membership_builder_add(struct membership_builder *w, uint64_t id, unsigned votes,
+void membership_builder_add(struct membership_builder *builder, uint64_t id, unsigned votes,
                             const struct peer_info *info);
 void membership_builder_finish(
-    struct membership_builder *w); /* call after the last add; makes members[].info valid */
+    struct membership_builder *builder); /* call after the last add; makes members[].info valid */
 
 /* The result of a membership request. `why` is a detailed error message or NULL, and `member` is
  * the id of the affected member. */
@@ -45,7 +45,7 @@ typedef void reconfigure_done(void *context, const struct reconfigured *r);
 struct reconfigure *reconfigure_begin(struct node *n, const struct request *r,
                                       reconfigure_done *done, void *context);
 /* The request's completion callback will not be called. */
-void reconfigure_cancel_callback(struct reconfigure *x);
+void reconfigure_cancel_callback(struct reconfigure *change);
 /* Validates a membership change or leadership transfer as far as this member can, without
  * performing it. */
 enum err reconfigure_validate_request(struct node *n, const struct request *r) MUST_CHECK;
@@ -53,7 +53,7 @@ enum err reconfigure_validate_request(struct node *n, const struct request *r) M
  * says what to do. Returns NULL if e has a different cause. */
 const char *reconfigure_explain_refusal(const struct node *n, const struct request *r, enum err e,
                                         struct arena *arena);
-void reconfigure_advance_requests(struct node *n);
+void reconfigure_membership_changes_step(struct node *n);
 void reconfigure_on_timer(void *context); /* only wakes up the event loop */
 void reconfigure_close(struct node *n);   /* frees all requests without answering them */
 

@@ -128,7 +128,7 @@ bool recovery_load_data_dir(struct node *n, struct raft_member *members, size_t 
         snprintf(why, sizeof(why), "the checkpoint's membership: %s", err_text(e));
     }
     r.start.n_entries = r.entries.n;
-    bool fits = e == ERR_OK && restored_dir_matches_options(n, &r.start);
+    bool fits = e == ERR_OK && restored_data_dir_matches_command_line(n, &r.start);
     if (fits) {
         r.start.self = n->header.member_id;
         r.start.entries = r.entries.items;

@@ -12,7 +12,7 @@
 
 /* ---- accessors ---- */
 
-bool replica_in_home_region(const struct node *n)
+bool replica_is_in_config_home_region(const struct node *n)
 {
     const struct regions *r = n->machine.regions;
     return !r || region_get_key_placement(r, keys_prefix(KEYS_CONFIG)).may == REGION_WRITABLE;
@@ -20,7 +20,7 @@ bool replica_in_home_region(const struct node *n)
 
 bool replica_is_home_region_leader(const struct node *n)
 {
-    return replica_is_leader(n) && replica_in_home_region(n);
+    return replica_is_leader(n) && replica_is_in_config_home_region(n);
 }
 
 bool replica_is_leader(const struct node *n)
@@ -115,12 +115,12 @@ void replica_set_client_url(struct node *n, const char *url)
 
 /* ---- overload ---- */
 
-bool replica_has_pending_entries(const struct node *n)
+bool replica_has_unapplied_proposals(const struct node *n)
 {
     return proposal_queue_count(&n->state.replica->awaited) != 0;
 }
 
-bool replica_is_backlogged(struct node *n)
+bool replica_has_overdue_proposal(struct node *n)
 {
     struct replica *r = n->state.replica;
     const struct awaited *first = proposal_queue_peek(&r->awaited);
@@ -144,7 +144,7 @@ bool replica_is_overloaded(struct node *n, bool urgent)
     bool is = pending >= (size_t)n->params.pending_max + more ||
               asks >= FORWARD_PENDING_MAX + more ||
               bytes >= RAFT_UNCOMMITTED_BYTES_MAX / (urgent ? 1 : 2) ||
-              (!urgent && replica_is_backlogged(n));
+              (!urgent && replica_has_overdue_proposal(n));
     n->metrics.requests_overloaded += is;
     return is;
 }
@@ -158,7 +158,7 @@ static bool on_iteration(struct node *n)
     cluster_version_try_raise(n);
     replica_refresh_staleness(n);
     member_health_on_iteration(n);
-    reconfigure_advance_requests(n);
+    reconfigure_membership_changes_step(n);
     cluster_propose_member_details(n);
     peers_flush(n);
     return more;
@@ -302,7 +302,7 @@ static void measure(struct node *n, struct gauges *g)
     measure_cluster(n, g);
     g->nospace = store_space_is_exhausted(n) || replica_is_out_of_space(n);
     g->reserve_used_bytes = (double)n->state.replica->space.reserve_used_bytes;
-    g->stalled = replica_is_stalled(n);
+    g->stalled = replica_is_stuck_applying_entries(n);
     g->lag_entries = (double)replica_count_unapplied_entries(n);
     g->clock_suspect = member_health_clock_is_suspect(n);
     g->disk_free_bytes = (double)storage_available_disk_bytes(n->state.replica->storage);

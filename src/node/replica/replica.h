@@ -74,9 +74,9 @@ bool replica_is_caught_up(struct node *n);
 /* True if there is a leader, but this member has been unable to apply newly committed entries for
  * about five seconds. Other members have newer data, so this member must not serve its state as
  * current. */
-bool replica_is_stalled(const struct node *n);
-/* Like replica_is_stalled, for any member, based on that member's reports of the last few
- * seconds. */
+bool replica_is_stuck_applying_entries(const struct node *n);
+/* Like replica_is_stuck_applying_entries, for any member, based on that member's reports of the
+ * last few seconds. */
 bool replica_member_is_stalled(const struct node *n, uint64_t id);
 /* True if another member has answered in the last seconds. A frozen process stays connected, but
  * does not answer. */
@@ -118,7 +118,7 @@ bool read_barrier_is_unnecessary(const struct node *n);
 bool replica_is_leader(const struct node *n);
 /* True if this is the home region, where configs, drafts, secrets and the like are written. Always
  * true without regions. Background tasks may change such data only in the home region. */
-bool replica_in_home_region(const struct node *n);
+bool replica_is_in_config_home_region(const struct node *n);
 bool replica_is_home_region_leader(const struct node *n);
 uint64_t replica_leader_id(const struct node *n); /* 0 if no leader is known */
 /* True if this node leads and has applied all entries of earlier terms. Only then does it track
@@ -153,16 +153,18 @@ enum clock_state replica_clock_state(const struct node *n);
 /* Call before replica_load_or_join. `segment_bytes` is the size of a log segment. `on_banned` is
  * called each time a peer reports that this member was removed or that its data directory was
  * replaced. */
-void replica_configure(struct node *n, uint32_t segment_bytes, void (*on_banned)(struct node *n));
+void replica_set_segment_size_and_ban_callback(struct node *n, uint32_t segment_bytes,
+                                               void (*on_banned)(struct node *n));
 
 enum replica_start_result {
     REPLICA_STARTED, /* the state is loaded */
-    REPLICA_JOINING, /* the node is asking the cluster for its id; see replica_poll_join */
+    /* the node is asking the cluster for its id; see replica_poll_whether_join_is_done */
+    REPLICA_JOINING,
     REPLICA_REFUSED, /* the reason has been logged */
 };
 enum replica_start_result replica_load_or_join(struct node *n) MUST_CHECK;
 /* True once this joining node knows its member id; then call replica_load_or_join again. */
-bool replica_poll_join(struct node *n);
+bool replica_poll_whether_join_is_done(struct node *n);
 bool replica_connect_peers(struct node *n); /* logs the reason and returns false on failure */
 
 bool replica_store_is_nearly_full(const struct node *n); /* true above 3/4 of the store's limit */
@@ -218,12 +220,13 @@ bool replica_is_too_full_for_writes(const struct node *n);
 bool replica_is_over_quota(struct node *n, const struct request *r);
 int64_t replica_store_bytes_max(const struct node *n);
 bool replica_compacts_automatically(const struct node *n);
-bool replica_has_pending_entries(const struct node *n); /* true if a proposal waits to be applied */
+/* True if a proposal waits to be applied. */
+bool replica_has_unapplied_proposals(const struct node *n);
 /* Blocks until a received checkpoint that is being verified or loaded has replaced the state. Call
  * this before the subsystems end, because they are notified of the replacement. */
 void replica_finish_checkpoint_install(struct node *n);
 /* True if a proposal has waited longer than pending-wait-ms. */
-bool replica_is_backlogged(struct node *n);
+bool replica_has_overdue_proposal(struct node *n);
 
 /* ---- for sending the state as a file, using jobs on the checkpoint writer thread ---- */
 

@@ -92,7 +92,7 @@ struct age {
 };
 
 struct space {
-    size_t unchecked_bytes; /* see store_space_add_log_bytes */
+    size_t unchecked_bytes; /* see store_space_on_log_appended */
     bool store_full;
     bool disk_low;    /* the disk is nearly full, so the log can use only preallocated space */
     bool log_blocked; /* the preallocated log space is used up, and a batch is waiting */
@@ -245,13 +245,13 @@ enum err auto_join_start(struct node *n, const struct raft_member *members, size
                          uint64_t cluster, uint64_t self, char *why) MUST_CHECK;
 /* True if --auto-join is in progress, and every other initial member has replied that the cluster
  * does not exist yet. */
-bool auto_join_no_peer_has_cluster(const struct node *n);
+bool auto_join_all_peers_report_no_cluster(const struct node *n);
 
 /* ---- restored.c ---- */
 
 /* Returns false, and logs the reason, if the data directory is freshly restored and the
  * command-line options describe another cluster or another member. */
-bool restored_dir_matches_options(struct node *n, const struct raft_start *start);
+bool restored_data_dir_matches_command_line(struct node *n, const struct raft_start *start);
 
 /* ---- proposer.c ---- */
 
@@ -297,7 +297,7 @@ void store_space_check_size_limit(struct node *n); /* called after entries were 
 void store_space_update_usage(struct node *n, bool segment_alloc_failed);
 /* Counts appended log bytes, and checks free disk space after every SPACE_CHECK_BYTES. Call it
  * after each append to the log. */
-void store_space_add_log_bytes(struct node *n, size_t bytes);
+void store_space_on_log_appended(struct node *n, size_t bytes);
 /* True if writes are refused for any space-related reason, including the NOSPACE alarm. */
 bool store_space_is_exhausted(const struct node *n);
 /* True if the store exceeds its limit largely because of tombstones that only a later compaction

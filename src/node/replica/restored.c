@@ -131,7 +131,7 @@ bool replica_is_first_start_after_restore(const struct node *n, uint64_t backup_
     return r->backup_cluster && (unknown || r->backup_cluster == backup_cluster_id);
 }
 
-bool restored_dir_matches_options(struct node *n, const struct raft_start *start)
+bool restored_data_dir_matches_command_line(struct node *n, const struct raft_start *start)
 {
     struct membership stored;
     const struct params *p = &n->params;

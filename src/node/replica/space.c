@@ -142,7 +142,7 @@ void store_space_charge_write_to_reserve(struct node *n, const struct request *r
 /* Checks free disk space after every SPACE_CHECK_BYTES of log. Between two periodic checks, a fast
  * writer could otherwise use up the preallocated log space that deletes and emergency writes
  * need. */
-void store_space_add_log_bytes(struct node *n, size_t bytes)
+void store_space_on_log_appended(struct node *n, size_t bytes)
 {
     struct space *s = space_of(n);
     s->unchecked_bytes += bytes;

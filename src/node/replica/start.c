@@ -198,7 +198,8 @@ static bool establish_identity(struct node *n, struct raft_member *members, size
     return true;
 }
 
-void replica_configure(struct node *n, uint32_t segment_bytes, void (*banned)(struct node *n))
+void replica_set_segment_size_and_ban_callback(struct node *n, uint32_t segment_bytes,
+                                               void (*banned)(struct node *n))
 {
     n->state.replica->segment_bytes = segment_bytes;
     n->state.replica->banned = banned;
@@ -229,10 +230,10 @@ enum replica_start_result replica_load_or_join(struct node *n)
     return REPLICA_STARTED;
 }
 
-bool replica_poll_join(struct node *n)
+bool replica_poll_whether_join_is_done(struct node *n)
 {
     peers_flush(n);
-    n->state.replica->all_are_new = auto_join_no_peer_has_cluster(n);
+    n->state.replica->all_are_new = auto_join_all_peers_report_no_cluster(n);
     bool over = n->header.member_id || n->state.replica->all_are_new;
     if (over)
         peers_close(n);

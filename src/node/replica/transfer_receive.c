@@ -286,7 +286,7 @@ static void begin_load(struct node *n)
     struct receiving *r = &n->state.replica->transfer->receiving;
     subsystems_on_state_machine_dropped(n);
     large_delete_abort(n, ERR_LEADER_FAILED);
-    bool recalled = subsystems_release_kv_references(
+    bool recalled = subsystems_try_unpin_kv_versions(
         n); /* done in transfer_advance_receiver, and nothing was pinned since */
     CHECK(recalled);
     machine_reset(&n->machine);
@@ -348,14 +348,14 @@ void transfer_advance_receiver(struct node *n)
         abort_receive(n, "there is no room to install a checkpoint", ERR_DISK_FULL);
     if (r->phase != RECEIVE_DRAINING || n->state.replica->disk_busy ||
         n->state.replica->records.len || r->chunks || upkeep_has_disk_work(n) ||
-        transfer_has_send_jobs(n) || !subsystems_release_kv_references(n))
+        transfer_has_send_jobs(n) || !subsystems_try_unpin_kv_versions(n))
         return;
     if (n->state.replica->update.role != RAFT_FOLLOWER ||
         !raft_wants(n->state.replica->raft, r->offer.index, r->offer.term)) {
         abort_receive(n, "a checkpoint is not needed any more", ERR_OK);
         return;
     }
-    subsystems_cache_gauge_values(n);
+    subsystems_save_gauges_before_state_reload(n);
     r->phase = RECEIVE_CHECKING;
     submit_job(n, n->state.replica->writer, check_run, check_done);
 }

@@ -9,37 +9,37 @@ static void count_response(struct waiter *t)
     t->waiting--;
 }
 
-bool waiter_required_leader_is_missing(const struct node *n, const struct waiter *t)
+bool waiter_must_fail_for_lack_of_leader(const struct node *n, const struct waiter *waiter)
 {
-    return t && t->needs_leader && cluster_is_leaderless(n);
+    return waiter && waiter->needs_leader && cluster_is_leaderless(n);
 }
 
-void waiter_deliver_reply(struct waiter *t, const struct reply *reply)
+void waiter_deliver_reply(struct waiter *waiter, const struct reply *reply)
 {
-    count_response(t);
-    t->ops->replied(t, reply);
+    count_response(waiter);
+    waiter->ops->replied(waiter, reply);
 }
 
-void waiter_deliver_error(struct node *n, struct waiter *t, enum err e)
+void waiter_deliver_error(struct node *n, struct waiter *waiter, enum err e)
 {
     struct reply reply = { .err = e, .revision = kv_revision(n->machine.kv) };
-    waiter_deliver_reply(t, &reply);
+    waiter_deliver_reply(waiter, &reply);
 }
 
-void waiter_deliver_read_index(struct waiter *t, enum err e)
+void waiter_deliver_read_index(struct waiter *waiter, enum err e)
 {
-    count_response(t);
-    t->ops->read(t, e);
+    count_response(waiter);
+    waiter->ops->read(waiter, e);
 }
 
-void waiter_deliver_lease_renewal(struct waiter *t, int64_t lease, enum err e, int64_t ttl_s)
+void waiter_deliver_lease_renewal(struct waiter *waiter, int64_t lease, enum err e, int64_t ttl_s)
 {
-    count_response(t);
-    t->ops->renewed(t, lease, e, ttl_s);
+    count_response(waiter);
+    waiter->ops->renewed(waiter, lease, e, ttl_s);
 }
 
-void waiter_deliver_lease_ttl(struct waiter *t, enum err e, int64_t ttl_ms)
+void waiter_deliver_lease_ttl(struct waiter *waiter, enum err e, int64_t ttl_ms)
 {
-    count_response(t);
-    t->ops->looked(t, e, ttl_ms);
+    count_response(waiter);
+    waiter->ops->looked(waiter, e, ttl_ms);
 }

@@ -50,9 +50,9 @@ struct proposal_observer {
 };
 
 /* True if the waiter requires a leader and the cluster has had none for a while. t may be NULL. */
-bool waiter_required_leader_is_missing(const struct node *n, const struct waiter *t);
-void waiter_deliver_reply(struct waiter *t, const struct reply *reply);
-void waiter_deliver_error(struct node *n, struct waiter *t, enum err e);
-void waiter_deliver_read_index(struct waiter *t, enum err e);
-void waiter_deliver_lease_renewal(struct waiter *t, int64_t lease, enum err e, int64_t ttl_s);
-void waiter_deliver_lease_ttl(struct waiter *t, enum err e, int64_t ttl_ms);
+bool waiter_must_fail_for_lack_of_leader(const struct node *n, const struct waiter *waiter);
+void waiter_deliver_reply(struct waiter *waiter, const struct reply *reply);
+void waiter_deliver_error(struct node *n, struct waiter *waiter, enum err e);
+void waiter_deliver_read_index(struct waiter *waiter, enum err e);
+void waiter_deliver_lease_renewal(struct waiter *waiter, int64_t lease, enum err e, int64_t ttl_s);
+void waiter_deliver_lease_ttl(struct waiter *waiter, enum err e, int64_t ttl_ms);

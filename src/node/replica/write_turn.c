@@ -40,7 +40,8 @@ static bool must_wait(const struct node *n, const struct proposal *p)
            replica_is_leader(n);
 }
 
-bool write_turn_queue_if_blocked(struct node *n, struct span command, const struct proposal *p)
+bool write_turn_hold_write_if_it_must_wait(struct node *n, struct span command,
+                                           const struct proposal *p)
 {
     struct write_turns *t = &n->state.replica->turns;
     if (!must_wait(n, p) || (p->peer && !peers_connected(n, p->peer)))
@@ -159,7 +160,7 @@ static bool is_turn_over(const struct node *n)
            (t->member == n->header.member_id && t->index && n->machine.applied_index >= t->index);
 }
 
-void write_turn_advance(struct node *n)
+void write_turn_rotate_and_release_held_writes(struct node *n)
 {
     const struct write_turns *t = &n->state.replica->turns;
     if (t->member && is_turn_over(n))
@@ -182,7 +183,7 @@ static bool has_pending_contended_write(const struct replica *r)
     return false;
 }
 
-void write_turn_send_frames(struct node *n)
+void write_turn_announce_start_or_end(struct node *n)
 {
     struct replica *r = n->state.replica;
     struct write_turns *t = &r->turns;
@@ -190,7 +191,8 @@ void write_turn_send_frames(struct node *n)
         t->index = raft_last_index(r->raft);
         struct peer_frame f = { .type = PEER_TURN, .turn = { t->index } };
         if (t->member == n->header.member_id)
-            node_request_loop_iteration(n); /* write_turn_advance may end our own turn now */
+            /* write_turn_rotate_and_release_held_writes may end our own turn now */
+            node_request_loop_iteration(n);
         else if (peers_protocol_version(n, t->member) >= peer_since(PEER_TURN))
             peers_send(n, t->member, &f);
     }
@@ -227,7 +229,7 @@ void write_turn_on_peer_lost(struct node *n, uint64_t peer)
     node_request_loop_iteration(n);
 }
 
-void write_turn_fail_all(struct node *n)
+void write_turn_fail_all_held_writes(struct node *n)
 {
     struct write_turns *t = &n->state.replica->turns;
     t->member = t->index = 0;

@@ -55,13 +55,14 @@ void write_turn_open(struct node *n);
 void write_turn_close(struct node *n);
 /* Holds back a planned write if it must wait for a turn to end or begin. Returns true in that case,
  * after saving the proposal and a copy of the command. */
-bool write_turn_queue_if_blocked(struct node *n, struct span command, const struct proposal *p);
+bool write_turn_hold_write_if_it_must_wait(struct node *n, struct span command,
+                                           const struct proposal *p);
 /* Ends and begins turns, and releases the writes that need not wait any longer. */
-void write_turn_advance(struct node *n);
+void write_turn_rotate_and_release_held_writes(struct node *n);
 /* Sends TURN or TURN_END if it is due. Called after the pending proposals were submitted. */
-void write_turn_send_frames(struct node *n);
+void write_turn_announce_start_or_end(struct node *n);
 void write_turn_on_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 /* Ends a disconnected peer's turn and drops its held writes. They cannot be answered later, because
  * a restarted peer reuses its request ids. */
 void write_turn_on_peer_lost(struct node *n, uint64_t peer);
-void write_turn_fail_all(struct node *n); /* at shutdown */
+void write_turn_fail_all_held_writes(struct node *n); /* at shutdown */

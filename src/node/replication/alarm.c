@@ -160,7 +160,7 @@ static void check_remote(struct region *r, struct remote_region *x)
     struct region_peer_status s = region_sync_get_peer_status(r->sync, x->name);
     const char *name = x->channel.name;
     int64_t silent_ms = region_now_ms(r) - x->heard_ms;
-    const struct remote_region *via = region_find_relay_to_target(r, x->name, 0);
+    const struct remote_region *via = region_find_nearest_relay_region(r, x->name, 0);
     if (region_find_index_by_name(region_active_table(r), x->name) < 0)
         return;
     if (x->refusal && x->refusal != FEED_REFUSED_NOT_READY)
@@ -215,13 +215,13 @@ static bool is_unreachable(const struct region *r, struct span home, uint32_t gr
     uint32_t mask = UINT32_C(1) << (region_group_find(t, group) - t->groups);
     return region_find_index_by_name(t, home) < 0 ||
            (region_ms_since_heartbeat(r->n, home) > REGION_AWAY_MS &&
-            !region_find_relay_to_target(r, home, mask));
+            !region_find_nearest_relay_region(r, home, mask));
 }
 
 static void check_homes(struct region *r, const struct region_table *t)
 {
     struct span users = region_get_key_placement(r->n->machine.regions, SPAN("confman/")).home;
-    if (users.len && replicated_auth_has_expired(r))
+    if (users.len && replicated_users_are_too_stale(r))
         region_alarms_raise(r, TROUBLE_TRUST, users,
                             "The copy of the users and roles of %.*s is older than --region-trust",
                             SPAN_ARG(users));
@@ -251,7 +251,7 @@ static void check_flag_overrides(struct region *r)
 static void check_proposal(struct region *r)
 {
     const struct region_table *next = regions_proposed_table(r->n->machine.regions);
-    uint32_t awaited = regions_pending_table_ack_mask(r->n->machine.regions);
+    uint32_t awaited = regions_yet_to_ack_proposed_table_mask(r->n->machine.regions);
     const struct region_prefix_rule *target = &region_active_table(r)->target;
     if ((!awaited && !target->prefix.len) || !r->alarms.proposed_ms)
         r->alarms.proposed_ms = region_now_ms(r);

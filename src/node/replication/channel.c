@@ -71,7 +71,7 @@ static uint8_t oldest_version(const struct region *r)
                : FEED_VERSION_MIN;
 }
 
-void region_channel_check_protocol(const struct region *r, struct channel *c)
+void region_channel_drop_if_protocol_outdated(const struct region *r, struct channel *c)
 {
     if (c->version < oldest_version(r) || c->offered < newest_version(r))
         region_conn_disconnect(c->line, "reconnecting with a newer protocol version");
@@ -80,8 +80,8 @@ void region_channel_check_protocol(const struct region *r, struct channel *c)
 void region_channel_send_frame(struct region *r, struct channel *c, const struct feed_frame *f)
 {
     if (c->version < oldest_version(r))
-        /* The peer's protocol is too old, so region_channel_check_protocol is about to disconnect
-         * it. */
+        /* The peer's protocol is too old, so region_channel_drop_if_protocol_outdated is about to
+         * disconnect it. */
         return;
     if (region_conn_queued_bytes(c->line) > PEER_FRAME_MAX + PEER_QUEUE_BYTES_MAX)
         region_conn_disconnect(c->line, "it does not read what it is sent");
@@ -288,7 +288,7 @@ static void on_frame(struct node *n, struct region_conn *l, struct span bytes)
         fallback_conn_on_frame(r, l->owner, &f);
     else if (!l->owner || !dispatch(r, l->owner, &f))
         region_conn_disconnect(l, "it sent a frame out of place");
-    region_schedule_work(r, 0);
+    region_schedule_replication_timer(r, 0);
 }
 
 static void on_down(struct node *n, struct region_conn *l, const char *why)

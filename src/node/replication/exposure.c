@@ -35,7 +35,7 @@ static uint64_t highest_elsewhere(const struct region *r, struct span lost, uint
             continue;
         if (span_equal(name, region_own_name(r)))
             has = region_last_applied(r, group, origin);
-        else if (remote_region_find_progress(x, group) &&
+        else if (remote_region_find_replication_progress(x, group) &&
                  !region_sync_get_peer_status(r->sync, name).forked)
             has = remote_region_last_applied_record(x, group, origin);
         most = has > most ? has : most;
@@ -47,7 +47,8 @@ static void count_exposed(struct region *r, struct unreplicated_writes_query *q,
                           uint32_t group)
 {
     bool self = span_equal(lost, region_own_name(r));
-    const struct progress *p = remote_region_find_progress(remote_region_find(r, lost), group);
+    const struct progress *p =
+        remote_region_find_replication_progress(remote_region_find(r, lost), group);
     if (!self && !p) {
         /* The region has not reported its progress since this member started, so its unreplicated
          * writes cannot be counted. */
@@ -91,14 +92,14 @@ unreplicated_writes_query_start(struct node *n, struct span region, size_t write
         if (region_is_in_replication_group(t, region, t->groups[i].id))
             count_exposed(r, q, region, t->groups[i].id);
     VEC_PUSH(&r->inquiries, &n->alloc, q);
-    region_schedule_work(r, 0);
+    region_schedule_replication_timer(r, 0);
     return q;
 }
 
 void unreplicated_writes_query_cancel(struct node *n, struct unreplicated_writes_query *q)
 {
     q->done = NULL;
-    region_schedule_work(n->state.region, 0);
+    region_schedule_replication_timer(n->state.region, 0);
 }
 
 static struct span key_of(const struct region_op *op)
@@ -158,7 +159,7 @@ static void list_next_block(struct region *r, struct unreplicated_writes_query *
         }
     }
     q->range += !u->next || u->next > u->last;
-    region_schedule_work(r, 0);
+    region_schedule_replication_timer(r, 0);
 }
 
 static void inquiry_free(struct region *r, struct unreplicated_writes_query *q)
@@ -169,7 +170,7 @@ static void inquiry_free(struct region *r, struct unreplicated_writes_query *q)
     mem_free(&r->n->alloc, q, sizeof(*q));
 }
 
-void unreplicated_writes_queries_advance(struct region *r)
+void unreplicated_writes_queries_step(struct region *r)
 {
     for (size_t i = r->inquiries.n; i-- > 0;) {
         struct unreplicated_writes_query *q = r->inquiries.items[i];

@@ -29,8 +29,10 @@ static struct fallback *find_or_open(struct region *r, struct span region, struc
     return b;
 }
 
-struct channel *fallback_conn_choose(struct region *r, const struct region_info *region,
-                                     uint32_t *tried_mask, int64_t deadline_ms, bool *connecting)
+struct channel *fallback_conn_pick_untried_region_member(struct region *r,
+                                                         const struct region_info *region,
+                                                         uint32_t *tried_mask, int64_t deadline_ms,
+                                                         bool *connecting)
 {
     *connecting = false;
     for (size_t i = 0; i < region->n_urls; i++) {
@@ -112,7 +114,7 @@ void fallback_conns_tick(struct region *r)
                    !region_conn_has_partial_frame(c->line)) {
             region_conn_disconnect(c->line, "the member is silent");
         } else if (c->up && now - b->sent_ms >= HEARTBEAT_MS) {
-            region_channel_check_protocol(r, c);
+            region_channel_drop_if_protocol_outdated(r, c);
             send_heartbeat(r, b);
         }
     }

@@ -96,34 +96,34 @@ static struct region_health_status observe_health(const struct region *r,
 
 /* ---- smoothing, so that health does not flap ---- */
 
-void region_health_update_smoothed(struct smoothed_health *v, struct region_health_status observed,
-                                   int64_t now_ms)
+void region_health_update_with_hysteresis(struct smoothed_health *reported,
+                                          struct region_health_status observed, int64_t now_ms)
 {
-    enum region_health was = v->standing.health;
+    enum region_health was = reported->standing.health;
     bool serves = observed.health <= REGION_IS_DEGRADED;
-    if (observed.health != v->found)
-        v->found_ms = now_ms;
-    v->found = observed.health;
-    if (v->served && observed.health == REGION_IS_DOWN && was != REGION_IS_DOWN)
-        v->not_before_ms = now_ms + DOWN_MS_MIN;
-    if (v->served && !serves && v->not_before_ms < now_ms + BETTER_AFTER_MS)
-        v->not_before_ms = now_ms + BETTER_AFTER_MS;
+    if (observed.health != reported->found)
+        reported->found_ms = now_ms;
+    reported->found = observed.health;
+    if (reported->served && observed.health == REGION_IS_DOWN && was != REGION_IS_DOWN)
+        reported->not_before_ms = now_ms + DOWN_MS_MIN;
+    if (reported->served && !serves && reported->not_before_ms < now_ms + BETTER_AFTER_MS)
+        reported->not_before_ms = now_ms + BETTER_AFTER_MS;
     int64_t needed_ms = observed.health > was ? DEGRADED_AFTER_MS : BETTER_AFTER_MS;
-    if (serves && now_ms < v->not_before_ms)
-        v->standing =
+    if (serves && now_ms < reported->not_before_ms)
+        reported->standing =
             (struct region_health_status){ REGION_IS_RECOVERING, "it has just come back" };
-    else if (serves && (!v->served || was > REGION_IS_DEGRADED))
-        v->standing = (struct region_health_status){ REGION_IS_UP, "" };
-    else if (!serves || observed.health == was || now_ms - v->found_ms >= needed_ms)
-        v->standing = observed;
-    v->served |= serves;
+    else if (serves && (!reported->served || was > REGION_IS_DEGRADED))
+        reported->standing = (struct region_health_status){ REGION_IS_UP, "" };
+    else if (!serves || observed.health == was || now_ms - reported->found_ms >= needed_ms)
+        reported->standing = observed;
+    reported->served |= serves;
 }
 
 static void update_and_log(struct region *r, struct smoothed_health *v, struct span name,
                            struct region_health_status s)
 {
     struct smoothed_health before = *v;
-    region_health_update_smoothed(v, s, region_now_ms(r));
+    region_health_update_with_hysteresis(v, s, region_now_ms(r));
     if (before.served && v->standing.health != before.standing.health)
         slog(SLOG_WARN, "the health of a region has changed", "region=%.*s health=%s reason=%s",
              SPAN_ARG(name), names[v->standing.health], slog_quote(v->standing.reason));

@@ -290,8 +290,8 @@ void region_heartbeat_on_frame(struct region *r, struct channel *c, const struct
     } else if (x) {
         on_region_heartbeat(r, c, x, h);
         if (timed && c->current && h->beat.len)
-            region_sync_set_heartbeat_time(r->sync, x->name,
-                                           region_now_ms(r) - (int64_t)h->age_ms - c->delay_ms);
+            region_sync_set_peer_state_time(r->sync, x->name,
+                                            region_now_ms(r) - (int64_t)h->age_ms - c->delay_ms);
     }
 }
 
@@ -302,7 +302,7 @@ static void update_staleness(const struct region *r, struct progress *p)
     if (region_last_applied(r, p->group, last.origin) >= last.number)
         p->complete_ms = p->told_ms;
     else if (region_last_applied(r, p->group, p->awaited.origin) >=
-             region_resolve_dependency_record_number(s, p->group, p->awaited))
+             region_record_number_needed_by_dependency(s, p->group, p->awaited))
         p->complete_ms = p->awaited_ms;
     else
         return;
@@ -313,9 +313,9 @@ static void update_staleness(const struct region *r, struct progress *p)
 static struct progress *find_or_add_progress(struct region *r, struct remote_region *x,
                                              uint32_t group)
 {
-    if (!remote_region_find_progress(x, group))
+    if (!remote_region_find_replication_progress(x, group))
         VEC_PUSH(&x->groups, &r->n->alloc, ((struct progress){ .group = group }));
-    return remote_region_find_progress(x, group);
+    return remote_region_find_replication_progress(x, group);
 }
 
 void region_on_progress_frame(struct region *r, const struct channel *c,
@@ -394,13 +394,13 @@ void region_send_due_heartbeats(struct region *r)
     if (beats) {
         r->state = (uint8_t)own_state(r);
         r->heartbeat_ms = now + (r->state == FEED_JOINING || is_behind(r) ? TICK_MS : HEARTBEAT_MS);
-        region_table_relay_send(r);
+        region_relay_gossip_to_unreachable_regions(r);
     }
     if (vectors) {
         r->vectors_due = false;
         r->vectors_ms = now + BATCH_MS;
     } else if (r->vectors_due) {
-        region_schedule_work(r, r->vectors_ms - now);
+        region_schedule_replication_timer(r, r->vectors_ms - now);
     }
     for (size_t i = 0; i < r->channels.n; i++) {
         struct channel *c = r->channels.items[i];

@@ -108,8 +108,8 @@ static bool awaits_rollback_check(struct region *r)
         struct remote_region *x = r->remotes.items[i];
         if (x->saw_no_rollback || region_find_index_by_name(region_active_table(r), x->name) < 0)
             continue;
-        x->saw_no_rollback =
-            x->ever_heard && !region_sync_peer_is_ahead(r->sync, x->name) && !standby_may_follow(r);
+        x->saw_no_rollback = x->ever_heard && !region_sync_peer_is_ahead(r->sync, x->name) &&
+                             !standby_cluster_may_have_been_replaced(r);
         awaits = awaits ||
                  (x->ever_heard ? !x->saw_no_rollback && remote_region_is_alive(r, x) : starting);
     }

@@ -73,11 +73,11 @@ void data_loss_record_event(struct region *r, enum data_loss_kind loss, struct s
     VEC_PUSH(&r->losses, &r->n->alloc, u);
 }
 
-void data_loss_detect(struct region *r)
+void data_loss_detect_and_queue_alarms(struct region *r)
 {
     bool forked =
         r->term && regions_writer_id_change_reason(r->n->machine.regions) == REGION_END_FORKED;
-    if (forked && !r->alarms.forked && !standby_is_taking_region_back(r))
+    if (forked && !r->alarms.forked && !standby_is_resuming_after_replacement(r))
         data_loss_record_event(r, LOSS_ROLLED_BACK, region_own_name(r), 0);
     r->alarms.forked = forked;
     for (size_t i = 0; i < r->remotes.n; i++) {
@@ -92,7 +92,7 @@ void data_loss_detect(struct region *r)
     }
 }
 
-bool region_gossip_needs_data_loss_alarm(struct region *r, struct span gossip)
+bool region_queue_alarm_if_gossip_resurrects(struct region *r, struct span gossip)
 {
     const struct region_table *own = region_active_table(r);
     uint64_t origin = regions_local_writer_id(r->n->machine.regions);
@@ -120,13 +120,13 @@ static void put_alarm(struct node *n, struct txn *t, struct span key, enum data_
     txn_put(t, key, &value);
 }
 
-void region_raise_lost_flag_override_alarm(struct node *n, struct txn *t, struct span key,
-                                           bool deleted)
+void region_add_flag_override_end_alarm_to_txn(struct node *n, struct txn *t, struct span flag_key,
+                                               bool flag_deleted)
 {
-    struct span flag = span_from(key, keys_prefix(KEYS_FLAG).len);
+    struct span flag = span_from(flag_key, keys_prefix(KEYS_FLAG).len);
     const char *text = arena_format(
         t->arena, "The local override of the flag %.*s has ended, because the home region %s",
-        SPAN_ARG(flag), deleted ? "deleted the flag" : "switched the flag off and on again");
+        SPAN_ARG(flag), flag_deleted ? "deleted the flag" : "switched the flag off and on again");
     put_alarm(n, t, ARENA_JOIN(t->arena, SPAN(LOSS_KEYS "flag/"), flag), LOSS_OVERRIDE,
               regions_local_name(n->machine.regions), text);
 }

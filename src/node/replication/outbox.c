@@ -106,14 +106,14 @@ void outbox_close(struct outbox *o)
 
 /* ---- writing ---- */
 
-void outbox_append(struct outbox *o, const struct region_applied_record *w, int64_t wall_ms)
+void outbox_append(struct outbox *o, const struct region_applied_record *record, int64_t wall_ms)
 {
-    const struct outbox_stream *s = find_or_add(o, w->group, w->origin);
-    uint8_t chain[sizeof(w->chain)];
+    const struct outbox_stream *s = find_or_add(o, record->group, record->origin);
+    uint8_t chain[sizeof(record->chain)];
     for (size_t i = 0; i < sizeof(chain); i++)
-        chain[i] = (uint8_t)(w->chain >> 8 * i);
-    spool_append(s->records, w->number, w->bytes, wall_ms);
-    spool_append(s->chains, w->number, span_of(chain, sizeof(chain)), wall_ms);
+        chain[i] = (uint8_t)(record->chain >> 8 * i);
+    spool_append(s->records, record->number, record->bytes, wall_ms);
+    spool_append(s->chains, record->number, span_of(chain, sizeof(chain)), wall_ms);
 }
 
 void outbox_truncate_to_applied(struct outbox *o, const struct region_state *state)

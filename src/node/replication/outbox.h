@@ -31,7 +31,7 @@ struct outbox {
 void outbox_recover(struct outbox *o, const struct region_state *state);
 void outbox_close(struct outbox *o); /* syncs, and waits for the worker */
 
-void outbox_append(struct outbox *o, const struct region_applied_record *w, int64_t wall_ms);
+void outbox_append(struct outbox *o, const struct region_applied_record *record, int64_t wall_ms);
 /* Drops the records that are newer than the version vectors of `state`. Drops all records if
  * `state` is NULL. */
 void outbox_truncate_to_applied(struct outbox *o, const struct region_state *state);

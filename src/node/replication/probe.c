@@ -30,16 +30,16 @@ bool region_ping_address(struct node *n, struct span url)
         snprintf(p->url, sizeof(p->url), "%.*s", SPAN_ARG(url));
         p->line = region_conn_open(n, p->url, p);
         VEC_PUSH(&r->probes, &n->alloc, p);
-        region_schedule_work(r, TICK_MS);
+        region_schedule_replication_timer(r, TICK_MS);
     }
     p->asked_ms = region_now_ms(r);
     return region_now_ms(r) < p->answered_until_ms;
 }
 
-struct region_ping *region_ping_find_by_conn(const struct region *r, const struct region_conn *l)
+struct region_ping *region_ping_find_by_conn(const struct region *r, const struct region_conn *conn)
 {
     for (size_t i = 0; i < r->probes.n; i++)
-        if (r->probes.items[i]->line == l)
+        if (r->probes.items[i]->line == conn)
             return r->probes.items[i];
     return NULL;
 }

@@ -50,7 +50,7 @@ region_quorum_request_open(struct node *n, uint32_t group,
                                                             request_id, region_now_ms(r)),
                                          callback, context };
     VEC_PUSH(&r->quorums, &n->alloc, q);
-    region_schedule_work(r, 0);
+    region_schedule_replication_timer(r, 0);
     return q;
 }
 
@@ -58,16 +58,16 @@ void region_quorum_request_on_executed(struct node *n, struct region_quorum_requ
 {
     region_quorum_on_request_executed(q->quorum, !transfer_is_loading_snapshot(n),
                                       region_now_ms(n->state.region));
-    region_schedule_work(n->state.region, 0);
+    region_schedule_replication_timer(n->state.region, 0);
 }
 
 void region_quorum_request_close(struct node *n, struct region_quorum_request *q)
 {
     q->next = NULL;
-    region_schedule_work(n->state.region, 0);
+    region_schedule_replication_timer(n->state.region, 0);
 }
 
-bool region_may_lack_quorum_writes(const struct node *n, struct span key)
+bool region_may_lack_previous_home_writes(const struct node *n, struct span key)
 {
     if (!n->machine.region || !regions_current_table(n->machine.regions))
         return false;
@@ -75,11 +75,11 @@ bool region_may_lack_quorum_writes(const struct node *n, struct span key)
     return !region_is_caught_up_after_failover(n->state.region->sync, group);
 }
 
-void replication_on_quorum_vote(struct region *r, const struct remote_region *x,
+void replication_on_quorum_vote(struct region *r, const struct remote_region *remote,
                                 const struct feed_vote *v)
 {
     for (size_t i = 0; !transfer_is_loading_snapshot(r->n) && i < r->quorums.n; i++)
-        region_quorum_on_vote(r->quorums.items[i]->quorum, x->name, v->id, v->heads);
+        region_quorum_on_vote(r->quorums.items[i]->quorum, remote->name, v->id, v->heads);
 }
 
 static void step_request(struct region *r, struct region_quorum_request *q)
@@ -88,10 +88,10 @@ static void step_request(struct region *r, struct region_quorum_request *q)
     bool failed = next == REGION_QUORUM_UNREACHABLE || next == REGION_QUORUM_UNKNOWN;
     r->n->metrics.region_quorums_failed += failed;
     r->n->metrics.region_quorums_early +=
-        next == REGION_QUORUM_RUN && region_quorum_skipped_catch_up(q->quorum);
+        next == REGION_QUORUM_RUN && region_quorum_request_ran_without_catch_up(q->quorum);
     r->refused += failed;
     if (next == REGION_QUORUM_LINGER)
-        region_schedule_work(r, LINGER_MS);
+        region_schedule_replication_timer(r, LINGER_MS);
     else if (next != REGION_QUORUM_WAIT)
         q->next(q->context, next);
 }
@@ -103,7 +103,7 @@ static void on_read_index(struct waiter *t, enum err e)
     struct poll *p = (struct poll *)t;
     if (e != ERR_OK)
         p->deadline_ms = 0;
-    region_schedule_work(p->reader.room, 0);
+    region_schedule_replication_timer(p->reader.room, 0);
 }
 
 /* Queues another region's request for our vote on a GLOBAL_QUORUM request. In the catch-up round
@@ -137,7 +137,7 @@ static bool try_finish_poll(struct region *r, const struct poll *p)
     struct region_poll asked = { p->id, p->epoch, p->group, buf_all(&p->heads) };
     buf_reset(&r->scratch);
     if (!region_channel_is_trusted(r, c) ||
-        !region_try_vote_on_quorum_request(r->sync, span_text(c->name), &asked, &r->scratch))
+        !region_answer_quorum_poll_if_ready(r->sync, span_text(c->name), &asked, &r->scratch))
         return false;
     region_channel_send_frame(
         r, c, &(struct feed_frame){ FEED_VOTE, .vote = { p->id, buf_all(&r->scratch) } });
@@ -162,7 +162,7 @@ static void quorum_free(struct region *r, size_t at)
     mem_free(&r->n->alloc, q, sizeof(*q));
 }
 
-void quorum_requests_advance(struct region *r)
+void region_quorum_requests_step(struct region *r)
 {
     for (size_t i = r->polls.n; i-- > 0;)
         if (!r->polls.items[i]->reader.waiter.waiting && try_finish_poll(r, r->polls.items[i]))

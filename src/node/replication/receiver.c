@@ -102,7 +102,8 @@ static void choose_source(struct region *r, struct stream_receiver *in)
         struct remote_region *x = remote_region_find(r, t->regions[i].name);
         if (!x)
             continue;
-        bool usable = x->channel.current && region_sync_may_receive(r->sync, x->name, in->group);
+        bool usable =
+            x->channel.current && region_sync_may_accept_records_from(r->sync, x->name, in->group);
         c.source = x == in->source ? c.n : c.source;
         remotes[c.n] = x;
         offers[c.n++] =
@@ -114,10 +115,10 @@ static void choose_source(struct region *r, struct stream_receiver *in)
     switch_source(r, in, chosen < 0 ? NULL : remotes[chosen]);
 }
 
-void stream_receivers_on_disconnect(struct region *r, const struct remote_region *x)
+void stream_receivers_on_disconnect(struct region *r, const struct remote_region *remote)
 {
     for (size_t i = 0; i < r->intakes.all.n; i++)
-        if (r->intakes.all.items[i]->source == x)
+        if (r->intakes.all.items[i]->source == remote)
             r->intakes.all.items[i]->source = NULL;
 }
 
@@ -191,25 +192,26 @@ static struct stream_receiver *find_subscription(const struct region *r,
     return NULL;
 }
 
-void stream_receiver_on_records_missing(struct region *r, struct remote_region *x, uint64_t id)
+void stream_receiver_on_records_missing(struct region *r, struct remote_region *remote, uint64_t id)
 {
-    struct stream_receiver *in = find_subscription(r, x, id);
+    struct stream_receiver *in = find_subscription(r, remote, id);
     if (!in)
         return;
     switch_source(r, in, NULL);
     region_relay_on_records_unavailable(&in->relay, region_now_ms(r));
-    region_sync_on_records_unavailable(r->sync, x->name, in->group);
+    region_sync_on_records_unavailable(r->sync, remote->name, in->group);
     r->sync_due = true;
 }
 
-void stream_receiver_on_batch(struct region *r, struct remote_region *x, const struct feed_batch *b)
+void stream_receiver_on_batch(struct region *r, struct remote_region *remote,
+                              const struct feed_batch *b)
 {
-    struct stream_receiver *in = find_subscription(r, x, b->id);
+    struct stream_receiver *in = find_subscription(r, remote, b->id);
     struct span records, record;
     if (!in)
         return;
     if (in->granted <= 0 || b->first != in->received + 1) {
-        region_conn_disconnect(x->channel.line, "it sent a batch that was not asked for");
+        region_conn_disconnect(remote->channel.line, "it sent a batch that was not asked for");
         return;
     }
     /* A batch may be damaged, or too large if an older release sent it. Requesting it again would
@@ -218,13 +220,13 @@ void stream_receiver_on_batch(struct region *r, struct remote_region *x, const s
                   records.len <= REGION_RECORD_BYTES_MAX;
     if (!usable)
         slog(SLOG_WARN, "a received record is damaged or too large; catching up by comparison",
-             "region=%s record=%llu", x->channel.name, (unsigned long long)b->first);
+             "region=%s record=%llu", remote->channel.name, (unsigned long long)b->first);
     if (!usable || b->chain != in->chain) {
-        stream_receiver_on_records_missing(r, x, b->id);
+        stream_receiver_on_records_missing(r, remote, b->id);
         return;
     }
     in->granted -= (int64_t)records.len;
-    region_relay_on_records(&in->relay);
+    region_relay_on_records_received(&in->relay);
     for (; feed_next_record(&records, &record); in->received++) {
         buf_u64(&in->queue, in->chain);
         feed_append_record(record, &in->queue);
@@ -330,8 +332,8 @@ static bool is_emergency(struct region *r, const struct region_record *rec)
         if (op->kind == REGION_OP_USER || op->kind == REGION_OP_ROLE ||
             (op->kind == REGION_OP_DELETE && space_reserve_delete_may_revoke_access(op->put.key)) ||
             (op->kind == REGION_OP_PUT &&
-             space_reserve_put_may_be_essential(r->n->machine.kv, op->put.key, op->put.value,
-                                                &r->arena)))
+             space_reserve_put_may_disable_or_revoke(r->n->machine.kv, op->put.key, op->put.value,
+                                                     &r->arena)))
             return true;
     return false;
 }
@@ -466,7 +468,7 @@ size_t stream_receivers_queued_bytes(const struct region *r)
     return bytes;
 }
 
-int64_t stream_receivers_newest_deferred_record_ms(struct region *r)
+int64_t stream_receivers_max_future_timestamp_ms(struct region *r)
 {
     uint64_t newest = 0;
     for (size_t i = 0; i < r->intakes.all.n; i++) {

@@ -6,11 +6,11 @@
 
 enum { SYNC_US = 3000 }; /* time per event loop iteration for anti-entropy and similar work */
 
-void region_schedule_work(struct region *r, int64_t in_ms)
+void region_schedule_replication_timer(struct region *r, int64_t max_delay_ms)
 {
     /* If the module's timer callback reschedules itself without a delay, wait 1 ms. Otherwise it
      * could run repeatedly within one event loop iteration. */
-    int64_t at_ms = region_now_ms(r) + (r->working && !in_ms ? 1 : in_ms);
+    int64_t at_ms = region_now_ms(r) + (r->working && !max_delay_ms ? 1 : max_delay_ms);
     if (r->running && (!r->timer.place || at_ms < r->timer.at_ms))
         loop_timer_set(r->n->loop, &r->timer, at_ms);
 }
@@ -23,18 +23,21 @@ uint64_t region_federation_id(const struct region *r)
     return t ? t->federation : 0;
 }
 
-enum err region_propose_command(struct region *r, const struct region_command *c, struct waiter *t)
+enum err region_propose_command(struct region *r, const struct region_command *c,
+                                struct waiter *waiter)
 {
-    if (c->kind == REGION_DO_GOSSIP && region_gossip_needs_data_loss_alarm(r, c->bytes))
+    if (c->kind == REGION_DO_GOSSIP && region_queue_alarm_if_gossip_resurrects(r, c->bytes))
         return ERR_REGION_PENDING;
-    return replica_propose(r->n, &(struct request){ .type = REQUEST_REGION, .region = *c }, t, 0);
+    return replica_propose(r->n, &(struct request){ .type = REQUEST_REGION, .region = *c }, waiter,
+                           0);
 }
 
 enum err region_propose_command_with_cluster_id(struct region *r, struct region_command c,
-                                                uint64_t federation_id, struct waiter *t)
+                                                uint64_t federation_id, struct waiter *waiter)
 {
     /* Adopting a table that supersedes our writer id would take the region over. */
-    if (standby_mode_is_on(r) || (c.kind == REGION_DO_GOSSIP && standby_is_suspected(r)))
+    if (standby_mode_is_on(r) ||
+        (c.kind == REGION_DO_GOSSIP && standby_gossip_shows_cluster_replaced(r)))
         return ERR_REGION_STANDBY;
     if (c.kind == REGION_DO_GOSSIP)
         c.number = region_sync_find_possibly_diverged_groups(r->sync, c.bytes);
@@ -45,7 +48,7 @@ enum err region_propose_command_with_cluster_id(struct region *r, struct region_
      * matches no key. */
     if (!c.proof && c.kind == REGION_DO_GOSSIP && !region_active_table(r))
         c.proof = 1;
-    return region_propose_command(r, &c, t);
+    return region_propose_command(r, &c, waiter);
 }
 
 void region_set_hooks(struct node *n, const struct region_hooks *hooks)
@@ -64,7 +67,7 @@ static void sync_replied(struct waiter *t, const struct reply *reply)
     /* Run the next sync step at once only if the command succeeded. A failed command is retried at
      * the next tick. */
     r->sync_due |= reply->err == ERR_OK;
-    region_schedule_work(r, 0);
+    region_schedule_replication_timer(r, 0);
 }
 
 static void sync_propose(void *context, const struct region_command *c)
@@ -123,7 +126,7 @@ static void sync_work(struct region *r)
         update_sync_metrics(r);
     } while (r->sync_due && loop_left(r->n->loop));
     if (r->sync_due)
-        region_schedule_work(r, 0);
+        region_schedule_replication_timer(r, 0);
 }
 
 /* ---- leadership ---- */
@@ -154,7 +157,7 @@ static void follow_leadership(struct region *r)
     if (region_propose_command_with_cluster_id(r, clock, region_federation_id(r), NULL) != ERR_OK)
         return;
     r->term = n->header.term;
-    data_loss_detect(r);
+    data_loss_detect_and_queue_alarms(r);
     r->intakes.stale = true;
     region_sync_set_leader(r->sync, true);
 }
@@ -168,13 +171,13 @@ static void tick(struct region *r)
     for (; r->sync_refused; r->sync_refused--)
         region_sync_on_applied(r->sync);
     remote_regions_tick(r);
-    data_loss_detect(r);
+    data_loss_detect_and_queue_alarms(r);
     region_ping_close_unused(r);
     standby_tick(r);
     forwarded_requests_tick(r);
     clock_skew_check(r);
     home_lease_tick(r);
-    replicated_auth_expiry_tick(r);
+    replicated_users_check_staleness_tick(r);
     region_health_tick(r);
     stream_receivers_tick(r);
     if (region_now_ms(r) >= r->second_ms) {
@@ -188,7 +191,7 @@ static void on_timer(void *context)
     struct region *r = context;
     if (transfer_is_loading_snapshot(r->n)) {
         forwarded_requests_tick(r);
-        region_schedule_work(r, TICK_MS);
+        region_schedule_replication_timer(r, TICK_MS);
         return;
     }
     r->working = true;
@@ -201,16 +204,17 @@ static void on_timer(void *context)
     for (size_t i = 0; i < r->channels.n; i++)
         stream_sender_send_due_batches(r, r->channels.items[i]);
     region_send_due_heartbeats(r);
-    quorum_requests_advance(r);
+    region_quorum_requests_step(r);
     if (r->local_requests)
         forwarded_requests_tick(r);
-    region_admin_tasks_advance(r);
-    unreplicated_writes_queries_advance(r);
+    region_admin_tasks_step(r);
+    unreplicated_writes_queries_step(r);
     if (r->advanced && r->hooks && r->hooks->advanced)
         r->hooks->advanced(r->n);
     r->advanced = false;
     if (r->n->machine.region || r->channels.n || r->tasks.n || r->forwardings.n || r->probes.n)
-        region_schedule_work(r, r->tick_ms > region_now_ms(r) ? r->tick_ms - region_now_ms(r) : 0);
+        region_schedule_replication_timer(
+            r, r->tick_ms > region_now_ms(r) ? r->tick_ms - region_now_ms(r) : 0);
     r->working = false;
 }
 
@@ -332,7 +336,7 @@ static void on_applied(struct node *n, const struct reply *reply)
         r->vectors_due = true;
     }
     r->advanced = true;
-    region_schedule_work(r, 0);
+    region_schedule_replication_timer(r, 0);
 }
 
 static void checkpoint(struct node *n)
@@ -344,7 +348,7 @@ static void checkpoint(struct node *n)
 
 static void on_loaded(void *context)
 {
-    region_schedule_work(context, 0);
+    region_schedule_replication_timer(context, 0);
 }
 
 static void on_outbox_failed(void *context, const char *why)
@@ -385,7 +389,7 @@ static void installed(struct node *n)
     if (!n->machine.region)
         return;
     follow_state(r);
-    region_schedule_work(r, 0);
+    region_schedule_replication_timer(r, 0);
 }
 
 static bool begin(struct node *n)

@@ -25,23 +25,24 @@ struct remote_region *remote_region_find(const struct region *r, struct span nam
     return NULL;
 }
 
-bool remote_region_is_alive(const struct region *r, const struct remote_region *x)
+bool remote_region_is_alive(const struct region *r, const struct remote_region *remote)
 {
-    return x && x->ever_heard && region_now_ms(r) - x->heard_ms <= REGION_AWAY_MS;
+    return remote && remote->ever_heard && region_now_ms(r) - remote->heard_ms <= REGION_AWAY_MS;
 }
 
-struct progress *remote_region_find_progress(const struct remote_region *x, uint32_t group)
+struct progress *remote_region_find_replication_progress(const struct remote_region *remote,
+                                                         uint32_t group)
 {
-    for (size_t i = 0; x && i < x->groups.n; i++)
-        if (x->groups.items[i].group == group)
-            return &x->groups.items[i];
+    for (size_t i = 0; remote && i < remote->groups.n; i++)
+        if (remote->groups.items[i].group == group)
+            return &remote->groups.items[i];
     return NULL;
 }
 
-uint64_t remote_region_last_applied_record(const struct remote_region *x, uint32_t group,
+uint64_t remote_region_last_applied_record(const struct remote_region *remote, uint32_t group,
                                            uint64_t writer_id)
 {
-    const struct progress *p = remote_region_find_progress(x, group);
+    const struct progress *p = remote_region_find_replication_progress(remote, group);
     return p ? region_vector_get(&p->has, writer_id) : 0;
 }
 
@@ -57,7 +58,8 @@ static uint64_t count_unacked(const struct region *r, struct span name, bool onl
             remote_region_last_applied_record(remote_region_find(r, name), group, origin);
         uint64_t written = region_last_applied(r, group, origin),
                  confirmed = has > stable ? has : stable;
-        const struct progress *p = remote_region_find_progress(remote_region_find(r, name), group);
+        const struct progress *p =
+            remote_region_find_replication_progress(remote_region_find(r, name), group);
         if (only_overdue)
             written = p && p->written_origin == origin ? p->written[0] : 0;
         if (written > confirmed && region_is_in_replication_group(t, name, group))
@@ -125,18 +127,18 @@ static void dial_next_url(struct region *r, struct remote_region *x)
         dial(r, x, info->urls[x->next_url++ % info->n_urls]);
 }
 
-void remote_region_on_disconnect(struct region *r, struct remote_region *x, const char *why)
+void remote_region_on_disconnect(struct region *r, struct remote_region *remote, const char *why)
 {
-    if (!x->error[0] && !x->channel.member)
-        slog(SLOG_WARN, "no connection to a region", "region=%s url=%s error=%s", x->channel.name,
-             slog_quote(x->url), slog_quote(why));
-    if (strcmp(why, feed_refusal_reason_to_text(x->refusal)) != 0)
-        x->refusal = 0;
-    if (span_starts(span_text(why), span_text(x->url)))
-        snprintf(x->error, sizeof(x->error), "%s", why);
+    if (!remote->error[0] && !remote->channel.member)
+        slog(SLOG_WARN, "no connection to a region", "region=%s url=%s error=%s",
+             remote->channel.name, slog_quote(remote->url), slog_quote(why));
+    if (strcmp(why, feed_refusal_reason_to_text(remote->refusal)) != 0)
+        remote->refusal = 0;
+    if (span_starts(span_text(why), span_text(remote->url)))
+        snprintf(remote->error, sizeof(remote->error), "%s", why);
     else
-        snprintf(x->error, sizeof(x->error), "%s: %s", x->url, why);
-    dial_next_url(r, x);
+        snprintf(remote->error, sizeof(remote->error), "%s: %s", remote->url, why);
+    dial_next_url(r, remote);
 }
 
 static struct remote_region *remote_open(struct region *r, struct span name)
@@ -206,7 +208,7 @@ static void check_connection(struct region *r, struct channel *c)
     const struct region_info *info = c->remote && !c->member ? info_of(r, c->remote->name) : NULL;
     bool listed = !info;
     int64_t patience_ms = c->origin && c->heard_ms > c->fresh_ms ? STALE_MS : REGION_AWAY_MS;
-    region_channel_check_protocol(r, c);
+    region_channel_drop_if_protocol_outdated(r, c);
     for (size_t i = 0; info && i < info->n_urls; i++)
         listed |= span_is(info->urls[i], c->remote->url);
     if (!listed)
@@ -258,7 +260,8 @@ int64_t region_ms_since_heartbeat(const struct node *n, struct span name)
 int64_t region_staleness_ms(const struct node *n, struct span name, uint32_t group)
 {
     const struct region *r = n->state.region;
-    const struct progress *p = remote_region_find_progress(remote_region_find(r, name), group);
+    const struct progress *p =
+        remote_region_find_replication_progress(remote_region_find(r, name), group);
     if (span_equal(name, region_own_name(r)))
         return 0;
     return p && p->complete_ms ? region_now_ms(r) - p->complete_ms : REGION_NEVER_MS;

@@ -36,14 +36,14 @@ int64_t region_ms_since_heartbeat(const struct node *n, struct span name);
 int64_t region_staleness_ms(const struct node *n, struct span name, uint32_t group);
 int64_t region_round_trip_us(const struct node *n, struct span name); /* -1 if unknown */
 /* Adds to `t` a put that raises the alarm `lost`. The alarm says that this region's override of the
- * flag `key` has ended, because the home region deleted the flag (`deleted`) or switched it on
- * again. */
-void region_raise_lost_flag_override_alarm(struct node *n, struct txn *t, struct span key,
-                                           bool deleted);
+ * flag `flag_key` has ended, because the home region deleted the flag (`flag_deleted`) or switched
+ * it on again. */
+void region_add_flag_override_end_alarm_to_txn(struct node *n, struct txn *t, struct span flag_key,
+                                               bool flag_deleted);
 /* True if --region-trust-strict is set and this region's copy of the users and roles cannot be
  * trusted. That is the case if the copy is older than --region-trust, or this region has been
  * removed. */
-bool region_auth_is_stale(const struct node *n);
+bool region_must_distrust_replicated_users(const struct node *n);
 /* True if this cluster may not act as its region, because it was restored from a backup or another
  * cluster has replaced it. See standby.c. */
 bool region_is_on_standby(const struct node *n);
@@ -97,7 +97,7 @@ void region_quorum_request_on_executed(struct node *n, struct region_quorum_requ
 void region_quorum_request_close(struct node *n, struct region_quorum_request *q);
 /* True if this region, the home of `key`, may be missing GLOBAL_QUORUM writes that were made in the
  * key's previous home region. */
-bool region_may_lack_quorum_writes(const struct node *n, struct span key);
+bool region_may_lack_previous_home_writes(const struct node *n, struct span key);
 
 /* ---- forwarded requests, on any member ---- */
 

@@ -121,8 +121,8 @@ struct remote_region {
     int64_t relayed_ms; /* when the region's table was last relayed by a third region, or 0 */
     int64_t compared_ms;
     /* `lost` counts this remote region's records that reached no other region. `left_behind` counts
-     * those that were not replicated before the region was removed. data_loss_detect raises an
-     * alarm when either count grows. */
+     * those that were not replicated before the region was removed.
+     * data_loss_detect_and_queue_alarms raises an alarm when either count grows. */
     uint64_t lost, left_behind;
     bool ever_heard, takes_homes;
     /* True once this remote region is known to have none of our own records that this member lacks.
@@ -203,13 +203,13 @@ struct home_lease {
 
 struct trust {
     bool known;          /* true if current_ms is valid */
-    bool refuses;        /* the result of region_auth_is_stale at the last tick */
+    bool refuses;        /* the result of region_must_distrust_replicated_users at the last tick */
     int64_t current_ms;  /* when the users and roles were last current, from loop_lasting_ms */
     /* The time up to which replication was complete when current_ms was last computed. Used to
      * compute current_ms only once for each such time. */
     int64_t complete_ms;
-    /* The revision of the key written by replicated_auth_persist_sync_time, as of its last use.
-     * Used to update current_ms only once for each stored time. */
+    /* The revision of the key written by replicated_users_persist_last_sync_time, as of its last
+     * use. Used to update current_ms only once for each stored time. */
     int64_t revision;
 };
 
@@ -319,14 +319,15 @@ static inline uint64_t region_last_applied(const struct region *r, uint32_t grou
 
 /* ---- region.c ---- */
 
-/* Schedules this module's work to run in at most in_ms. */
-void region_schedule_work(struct region *r, int64_t in_ms);
+/* Schedules this module's work to run in at most max_delay_ms. */
+void region_schedule_replication_timer(struct region *r, int64_t max_delay_ms);
 uint64_t region_federation_id(const struct region *r); /* the federation id, or 0 */
-enum err region_propose_command(struct region *r, const struct region_command *c, struct waiter *t);
+enum err region_propose_command(struct region *r, const struct region_command *c,
+                                struct waiter *waiter);
 /* Proposes a region command with this cluster's id and a fingerprint of its seal key added. On
  * standby it returns ERR_REGION_STANDBY. */
 enum err region_propose_command_with_cluster_id(struct region *r, struct region_command c,
-                                                uint64_t federation_id, struct waiter *t);
+                                                uint64_t federation_id, struct waiter *waiter);
 
 /* ---- channel.c: the handshake and frame dispatch ---- */
 
@@ -337,7 +338,7 @@ void region_channel_remove(struct region *r, struct channel *c); /* also frees a
 struct channel *region_channel_find_by_id(const struct region *r, uint64_t id);
 void region_channel_send_frame(struct region *r, struct channel *c, const struct feed_frame *f);
 /* Disconnects if the protocol version has to be negotiated again after an upgrade. */
-void region_channel_check_protocol(const struct region *r, struct channel *c);
+void region_channel_drop_if_protocol_outdated(const struct region *r, struct channel *c);
 /* True if the peer is a member of this cluster, or its region is in the region table and its writer
  * id is not retired. */
 bool region_channel_is_trusted(const struct region *r, const struct channel *c);
@@ -345,7 +346,8 @@ bool region_channel_is_trusted(const struct region *r, const struct channel *c);
 /* ---- probe.c: connections to clusters that are not regions yet ---- */
 
 /* Returns the probe that uses this connection, or NULL. */
-struct region_ping *region_ping_find_by_conn(const struct region *r, const struct region_conn *l);
+struct region_ping *region_ping_find_by_conn(const struct region *r,
+                                             const struct region_conn *conn);
 struct feed_hello region_ping_build_hello_frame(void);
 void region_ping_on_frame(struct region *r, struct region_ping *p, const struct feed_frame *f);
 void region_ping_on_disconnect(struct region_ping *p, const char *why);
@@ -359,12 +361,13 @@ void remote_regions_tick(struct region *r);
 void remote_regions_close(struct region *r);
 struct remote_region *remote_region_find(const struct region *r, struct span name);
 /* x may be NULL */
-bool remote_region_is_alive(const struct region *r, const struct remote_region *x);
-void remote_region_on_disconnect(struct region *r, struct remote_region *x, const char *why);
+bool remote_region_is_alive(const struct region *r, const struct remote_region *remote);
+void remote_region_on_disconnect(struct region *r, struct remote_region *remote, const char *why);
 /* Returns the remote region's replication progress in the group, or NULL if it has not reported
  * any. */
-struct progress *remote_region_find_progress(const struct remote_region *x, uint32_t group);
-uint64_t remote_region_last_applied_record(const struct remote_region *x, uint32_t group,
+struct progress *remote_region_find_replication_progress(const struct remote_region *remote,
+                                                         uint32_t group);
+uint64_t remote_region_last_applied_record(const struct remote_region *remote, uint32_t group,
                                            uint64_t writer_id);
 /* Returns how many of our records the region has not confirmed. */
 uint64_t remote_region_count_unacked_records(const struct region *r, struct span name);
@@ -387,15 +390,17 @@ uint64_t region_count_requests_refused_by_partition(const struct region *r);
 
 /* ---- table_relay.c: changing the region table while a link is down ---- */
 
-void region_table_relay_send(struct region *r); /* call with each round of heartbeats */
+/* Call with each round of heartbeats. */
+void region_relay_gossip_to_unreachable_regions(struct region *r);
 void region_table_relay_on_frame(struct region *r, const struct channel *c,
                                  const struct feed_table_relay *f);
 /* True if the region is reachable, directly or through a third region. x may be NULL. */
-bool region_is_reachable(const struct region *r, const struct remote_region *x);
-/* True if region `x` is reachable well enough to make the region table change `c`. A route through
- * a third region counts only if that region can also relay the records of the prefix that `c`
- * changes. */
-bool region_is_reachable_for_table_change(const struct region *r, const struct remote_region *x,
+bool region_is_reachable(const struct region *r, const struct remote_region *remote);
+/* True if region `remote` is reachable well enough to make the region table change `c`. A route
+ * through a third region counts only if that region can also relay the records of the prefix that
+ * `c` changes. */
+bool region_is_reachable_for_table_change(const struct region *r,
+                                          const struct remote_region *remote,
                                           const struct region_change *c);
 
 /* ---- home_lease.c: fencing a home that has lost the majority of regions ---- */
@@ -412,12 +417,12 @@ void home_lease_on_grant(struct region *r, const struct channel *c, const struct
 
 /* ---- trust.c: the age of this region's users and roles ---- */
 
-void replicated_auth_expiry_tick(struct region *r);
+void replicated_users_check_staleness_tick(struct region *r);
 /* Stores the time up to which this region's users and roles are known to be current. The leader
  * calls it every second. */
-void replicated_auth_persist_sync_time(struct region *r);
+void replicated_users_persist_last_sync_time(struct region *r);
 /* True if this region's copy of the users and roles is older than --region-trust. */
-bool replicated_auth_has_expired(struct region *r);
+bool replicated_users_are_too_stale(struct region *r);
 
 /* ---- sender.c: sending replication streams and answering anti-entropy requests ---- */
 
@@ -431,15 +436,16 @@ void stream_receivers_open(struct region *r);
 void stream_receivers_clear(struct region *r);
 void stream_receivers_tick(struct region *r);
 void stream_receivers_propose_records(struct region *r);
-void stream_receivers_on_disconnect(struct region *r, const struct remote_region *x);
-void stream_receiver_on_batch(struct region *r, struct remote_region *x,
+void stream_receivers_on_disconnect(struct region *r, const struct remote_region *remote);
+void stream_receiver_on_batch(struct region *r, struct remote_region *remote,
                               const struct feed_batch *b);
-void stream_receiver_on_records_missing(struct region *r, struct remote_region *x, uint64_t id);
+void stream_receiver_on_records_missing(struct region *r, struct remote_region *remote,
+                                        uint64_t id);
 void stream_receivers_raise_alarms(struct region *r);
 size_t stream_receivers_queued_bytes(const struct region *r);
 /* Returns the newest timestamp of a received record that is not applied because it is too far ahead
  * of our clock, or 0 if there is none. */
-int64_t stream_receivers_newest_deferred_record_ms(struct region *r);
+int64_t stream_receivers_max_future_timestamp_ms(struct region *r);
 
 /* ---- fence.c: refusing writes while the leader's clock is wrong ---- */
 
@@ -461,22 +467,23 @@ enum feed_fault standby_get_refusal_reason(const struct region *r);
  * table. */
 void standby_on_gossip(struct region *r, const struct channel *c);
 /* True if standby_on_gossip has seen another writer id for our region than this member has. */
-bool standby_is_suspected(const struct region *r);
-/* Like standby_is_suspected, but also checks the region tables that are not evaluated yet. */
-bool standby_may_follow(struct region *r);
+bool standby_gossip_shows_cluster_replaced(const struct region *r);
+/* Like standby_gossip_shows_cluster_replaced, but also checks the region tables that are not
+ * evaluated yet. */
+bool standby_cluster_may_have_been_replaced(struct region *r);
 /* True if this cluster was replaced without losing records of its own, has taken over again, and
  * is waiting for a new writer id. */
-bool standby_is_taking_region_back(struct region *r);
+bool standby_is_resuming_after_replacement(struct region *r);
 void standby_on_heartbeat(struct region *r, struct channel *c, const struct feed_heartbeat *h);
 void standby_tick(struct region *r);
 /* Returns a region that keeps this standby cluster from becoming active, or an empty name. Each
  * other region must first report that it hears from no other cluster acting as our region. */
 struct span standby_find_region_that_blocks_takeover(struct region *r);
-/* True if this standby cluster is waiting for region `name` to report that it sees no other cluster
- * acting as our region. If some region does see such a cluster, the result is true only for the
- * first region that does. */
-bool standby_is_waiting_for_region(struct region *r, struct span name);
-enum err standby_take_over(struct region *r, struct waiter *t);
+/* True if this standby cluster is waiting for region `region_name` to report that it sees no other
+ * cluster acting as our region. If some region does see such a cluster, the result is true only for
+ * the first region that does. */
+bool standby_awaits_takeover_consent_from(struct region *r, struct span region_name);
+enum err standby_propose_takeover_of_region(struct region *r, struct waiter *waiter);
 void standby_raise_alarms(struct region *r);
 
 /* ---- fallback.c ---- */
@@ -484,8 +491,10 @@ void standby_raise_alarms(struct region *r);
 /* Returns a connection to a member of `region` that can take a request, and keeps it open until
  * `deadline_ms`. `tried_mask` is a bit mask of the addresses to skip; the chosen one is added. If
  * the result is NULL, `connecting` says whether a connection is still being opened. */
-struct channel *fallback_conn_choose(struct region *r, const struct region_info *region,
-                                     uint32_t *tried_mask, int64_t deadline_ms, bool *connecting);
+struct channel *fallback_conn_pick_untried_region_member(struct region *r,
+                                                         const struct region_info *region,
+                                                         uint32_t *tried_mask, int64_t deadline_ms,
+                                                         bool *connecting);
 void fallback_conn_on_frame(struct region *r, struct channel *c, const struct feed_frame *f);
 void fallback_conn_on_disconnect(struct region *r, struct channel *c);
 void fallback_conns_tick(struct region *r);
@@ -496,35 +505,36 @@ void fallback_conns_close(struct region *r);
 void forwarded_requests_tick(struct region *r);
 void forwarded_requests_on_disconnect(struct region *r, const struct channel *c);
 void forwarded_requests_close(struct region *r);
-void region_on_forwarded_request(struct region *r, struct channel *c, const struct feed_request *q);
+void region_on_forwarded_request(struct region *r, struct channel *c,
+                                 const struct feed_request *request);
 /* Handles a relay frame received on channel `c`. Returns false if the frame is malformed. */
 bool region_on_relay_frame(struct region *r, struct channel *c, const struct feed_relay *f);
 /* Returns the nearest region that has contact with `target` and belongs to all replication groups
- * in `groups`, or NULL. */
-struct remote_region *region_find_relay_to_target(const struct region *r, struct span target,
-                                                  uint32_t groups);
+ * in `required_group_mask`, or NULL. */
+struct remote_region *region_find_nearest_relay_region(const struct region *r, struct span target,
+                                                       uint32_t required_group_mask);
 void region_on_forwarded_response(struct region *r, uint64_t channel, const struct feed_answer *a);
 /* On the leader, proposes to mark the region table as upgraded (regions_are_all_upgraded) once all
  * regions have cluster version 12. */
 void region_propose_version_upgrade(struct region *r);
-void region_admin_tasks_advance(struct region *r);
+void region_admin_tasks_step(struct region *r);
 void region_admin_tasks_close(struct region *r);
-void unreplicated_writes_queries_advance(struct region *r);
+void unreplicated_writes_queries_step(struct region *r);
 void unreplicated_writes_queries_close(struct region *r);
 
 /* ---- quorum.c, health.c ---- */
 
 void replication_on_quorum_vote_request(struct region *r, const struct channel *c,
                                         const struct feed_poll *f);
-void replication_on_quorum_vote(struct region *r, const struct remote_region *x,
+void replication_on_quorum_vote(struct region *r, const struct remote_region *remote,
                                 const struct feed_vote *v);
-void quorum_requests_advance(struct region *r);
+void region_quorum_requests_step(struct region *r);
 void quorum_requests_close(struct region *r);
 void region_health_tick(struct region *r);
-/* Updates a region's reported health `v` with the latest observation, `observed`. Improvements take
- * effect only after a delay, so that traffic does not flap. */
-void region_health_update_smoothed(struct smoothed_health *v, struct region_health_status observed,
-                                   int64_t now_ms);
+/* Updates a region's reported health `reported` with the latest observation, `observed`.
+ * Improvements take effect only after a delay, so that traffic does not flap. */
+void region_health_update_with_hysteresis(struct smoothed_health *reported,
+                                          struct region_health_status observed, int64_t now_ms);
 
 /* ---- upkeep.c: work that runs every second ---- */
 
@@ -536,7 +546,7 @@ struct span region_get_prefix_home(const struct region *r, const struct region_p
  * be a home region. */
 bool region_peer_has_auth_disabled(const struct region *r, struct span name);
 enum err region_propose_home_move(struct region *r, const struct region_home_move *m,
-                                  struct waiter *t);
+                                  struct waiter *waiter);
 
 /* ---- task_check.c: `detail` has DETAIL_BYTES ---- */
 
@@ -571,11 +581,11 @@ void data_loss_record_event(struct region *r, enum data_loss_kind loss, struct s
                             uint64_t count);
 /* Queues a data loss alarm if this cluster's disk was rolled back, or if the number of another
  * region's lost writes has grown since the last call. */
-void data_loss_detect(struct region *r);
+void data_loss_detect_and_queue_alarms(struct region *r);
 /* True if adopting the newer region table in `gossip` must wait until a data loss alarm is stored.
  * That is the case if the adoption would bring back data that this region has deleted. This
  * function queues the alarm. */
-bool region_gossip_needs_data_loss_alarm(struct region *r, struct span gossip);
+bool region_queue_alarm_if_gossip_resurrects(struct region *r, struct span gossip);
 /* Proposes to store the data loss alarms that data_loss_record_event has queued. Returns false
  * while an alarm about this region is not stored yet. Recovery must then wait, because it would
  * erase the evidence of the loss. */

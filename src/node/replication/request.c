@@ -103,8 +103,8 @@ static bool is_in_groups(const struct region_table *t, struct span name, uint32_
     return region_find_index_by_name(t, name) >= 0;
 }
 
-struct remote_region *region_find_relay_to_target(const struct region *r, struct span target,
-                                                  uint32_t groups)
+struct remote_region *region_find_nearest_relay_region(const struct region *r, struct span target,
+                                                       uint32_t required_group_mask)
 {
     const struct region_table *t = region_active_table(r);
     int place =
@@ -114,7 +114,7 @@ struct remote_region *region_find_relay_to_target(const struct region *r, struct
         struct remote_region *x = r->remotes.items[i];
         if (span_equal(x->name, target) || !remote_region_is_alive(r, x) || !x->channel.current ||
             x->epoch != t->epoch || x->silences_s[place] >= RELAY_SILENCE_S ||
-            !is_in_groups(t, x->name, groups))
+            !is_in_groups(t, x->name, required_group_mask))
             continue;
         if (!best || region_round_trip_us(r->n, x->name) < region_round_trip_us(r->n, best->name))
             best = x;
@@ -157,7 +157,8 @@ static bool try_another_member(struct region *r, struct region_forwarded_request
     bool connecting;
     if (!target || target->n_urls < 2 || region_partition_drill_is_active(r))
         return false;
-    struct channel *c = fallback_conn_choose(r, target, &f->tried, f->deadline_ms, &connecting);
+    struct channel *c =
+        fallback_conn_pick_untried_region_member(r, target, &f->tried, f->deadline_ms, &connecting);
     if (c)
         send_through(r, f, c, f->from[0] != 0);
     return c || connecting;
@@ -183,7 +184,7 @@ static void try_first_attempt(struct region *r, struct region_forwarded_request 
     bool late = region_now_ms(r) - f->begun_ms > CONNECT_MS;
     struct remote_region *x = to_leader ? r->leader : remote_region_find(r, name), *via = NULL;
     if (!to_leader && !f->from[0] && (silent || !is_current(x)))
-        via = region_find_relay_to_target(r, name, f->groups);
+        via = region_find_nearest_relay_region(r, name, f->groups);
     x = via ? via : x;
     bool current = is_current(x);
     if ((silent && !via) || late) {
@@ -238,7 +239,7 @@ static struct region_forwarded_request *begin(struct region *r, struct span regi
             try_to_send(r, f);
         r->local_requests |= !region.len;
     }
-    region_schedule_work(r, 0);
+    region_schedule_replication_timer(r, 0);
     return f;
 }
 
@@ -340,11 +341,12 @@ static void decline(struct region *r, struct region_caller caller)
     region_send_response(r->n, caller, &(struct feed_answer){ .status = STATUS_NOT_EXECUTED });
 }
 
-void region_on_forwarded_request(struct region *r, struct channel *c, const struct feed_request *q)
+void region_on_forwarded_request(struct region *r, struct channel *c,
+                                 const struct feed_request *request)
 {
-    struct region_caller caller = { c->id, q->id };
+    struct region_caller caller = { c->id, request->id };
     if (accepts_requests(r, c))
-        r->hooks->request(r->n, caller, span_text(c->name), q);
+        r->hooks->request(r->n, caller, span_text(c->name), request);
     else
         decline(r, caller);
 }

@@ -96,15 +96,15 @@ static bool send_due_batches(struct region *r, struct channel *c, struct stream_
         return true;
     if (last - s->sent < BATCH_RECORDS && region_now_ms(r) < s->sent_ms + BATCH_MS &&
         !r->quorums.n) {
-        region_schedule_work(r, s->sent_ms + BATCH_MS - region_now_ms(r));
+        region_schedule_replication_timer(r, s->sent_ms + BATCH_MS - region_now_ms(r));
         return true;
     }
     if (!region_channel_is_trusted(r, c) ||
-        !region_sync_may_send(r->sync, span_text(c->name), s->group))
+        !region_sync_may_send_records_to(r->sync, span_text(c->name), s->group))
         return true;
     for (int i = 0; s->sent < last && s->credit > 0; i++) {
         if (i == BATCHES_PER_ITERATION || region_conn_queued_bytes(c->line) > QUEUED_BYTES_MAX) {
-            region_schedule_work(r, i ? 0 : BATCH_MS);
+            region_schedule_replication_timer(r, i ? 0 : BATCH_MS);
             break;
         }
         enum spool_read got = send_batch(r, c, s);
@@ -125,7 +125,7 @@ static void step_comparison(struct region *r, struct channel *c)
         region_channel_send_frame(
             r, c, &(struct feed_frame){ FEED_REPLY, .reply = { buf_all(&r->scratch) } });
     if (c->source_due)
-        region_schedule_work(r, 0);
+        region_schedule_replication_timer(r, 0);
 }
 
 void stream_sender_send_due_batches(struct region *r, struct channel *c)

@@ -52,7 +52,7 @@ static struct replacement stored_replacement(const struct region *r)
     return valid ? x : (struct replacement){ 0 };
 }
 
-bool standby_is_suspected(const struct region *r)
+bool standby_gossip_shows_cluster_replaced(const struct region *r)
 {
     return region_active_table(r) &&
            r->standby.superseded == regions_local_writer_id(r->n->machine.regions);
@@ -60,7 +60,7 @@ bool standby_is_suspected(const struct region *r)
 
 static bool is_replaced(const struct region *r)
 {
-    return (standby_is_suspected(r) &&
+    return (standby_gossip_shows_cluster_replaced(r) &&
             (r->standby.confirmed || replica_is_caught_up_leader(r->n))) ||
            stored_replacement(r).writer_id == regions_local_writer_id(r->n->machine.regions);
 }
@@ -106,12 +106,12 @@ static bool supersedes_writer_id(struct region *r, const struct channel *c)
     return place >= 0 && t.regions[place].origin != regions_local_writer_id(r->n->machine.regions);
 }
 
-bool standby_may_follow(struct region *r)
+bool standby_cluster_may_have_been_replaced(struct region *r)
 {
     for (size_t i = 0; i < r->channels.n; i++)
         if (r->channels.items[i]->word_due && supersedes_writer_id(r, r->channels.items[i]))
             return true;
-    return standby_is_suspected(r);
+    return standby_gossip_shows_cluster_replaced(r);
 }
 
 /* Decodes the newest region table that was received or stored, and returns its gossip message.
@@ -179,7 +179,7 @@ static void store_replacement(struct region *r)
     (void)!replica_propose_txn(r->n, &t);
 }
 
-bool standby_is_taking_region_back(struct region *r)
+bool standby_is_resuming_after_replacement(struct region *r)
 {
     struct replacement stored = stored_replacement(r);
     struct region_table t, next;
@@ -241,7 +241,8 @@ static void store_witness(struct region *r)
 
 void standby_on_gossip(struct region *r, const struct channel *c)
 {
-    if (standby_is_suspected(r) || standby_mode_is_on(r) || !supersedes_writer_id(r, c))
+    if (standby_gossip_shows_cluster_replaced(r) || standby_mode_is_on(r) ||
+        !supersedes_writer_id(r, c))
         return;
     r->standby = (struct standby){ .superseded = regions_local_writer_id(r->n->machine.regions),
                                    .superseded_ms = loop_lasting_ms() };
@@ -331,19 +332,19 @@ struct span standby_find_region_that_blocks_takeover(struct region *r)
     return SPAN_NONE;
 }
 
-bool standby_is_waiting_for_region(struct region *r, struct span name)
+bool standby_awaits_takeover_consent_from(struct region *r, struct span region_name)
 {
     if (find_objecting_region(r).len)
-        return span_equal(name, find_objecting_region(r));
-    return region_find_index_by_name(region_active_table(r), name) >= 0 &&
-           !span_equal(name, region_own_name(r)) && !has_no_objection(r, name);
+        return span_equal(region_name, find_objecting_region(r));
+    return region_find_index_by_name(region_active_table(r), region_name) >= 0 &&
+           !span_equal(region_name, region_own_name(r)) && !has_no_objection(r, region_name);
 }
 
 /* Makes this standby cluster the active cluster of its region. It proposes one command that records
  * this cluster's id and, if a peer has a newer region table, adopts that table. Applying the
  * command gives the region a new id for its replication records, which ends the standby on every
  * member. */
-enum err standby_take_over(struct region *r, struct waiter *t)
+enum err standby_propose_takeover_of_region(struct region *r, struct waiter *waiter)
 {
     struct region_table newest;
     struct span gossip = find_newest_table(r, &newest);
@@ -357,13 +358,13 @@ enum err standby_take_over(struct region *r, struct waiter *t)
         command.bytes = gossip;
         command.number = region_sync_find_possibly_diverged_groups(r->sync, command.bytes);
     }
-    return region_propose_command(r, &command, t);
+    return region_propose_command(r, &command, waiter);
 }
 
 void standby_tick(struct region *r)
 {
     struct standby *s = &r->standby;
-    if (!standby_mode_is_on(r) && !standby_is_suspected(r)) {
+    if (!standby_mode_is_on(r) && !standby_gossip_shows_cluster_replaced(r)) {
         *s = (struct standby){ 0 };
         return;
     }
@@ -373,7 +374,7 @@ void standby_tick(struct region *r)
     }
     /* A follower normally goes on standby when it applies the stored replacement. If a full store
      * prevents that, it waits until its state is much newer than the table that it has seen. */
-    if (standby_is_suspected(r) &&
+    if (standby_gossip_shows_cluster_replaced(r) &&
         (int64_t)region_local_staleness_ms(r->n) + RIVAL_MS < loop_lasting_ms() - s->superseded_ms)
         s->confirmed = true;
     if (!standby_mode_is_on(r))
@@ -388,7 +389,7 @@ void standby_tick(struct region *r)
     if (!replica_is_caught_up_leader(r->n) || standby_find_region_that_blocks_takeover(r).len)
         return;
     s->retry_ms = region_now_ms(r) + NODE_TICK_MS;
-    if (standby_take_over(r, NULL) == ERR_OK)
+    if (standby_propose_takeover_of_region(r, NULL) == ERR_OK)
         slog(SLOG_WARN, "no region hears another cluster under this name; taking over",
              "region=%.*s", SPAN_ARG(region_own_name(r)));
 }

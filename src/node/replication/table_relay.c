@@ -19,7 +19,7 @@ static void send_to(struct region *r, struct remote_region *x, const struct feed
                                   &(struct feed_frame){ FEED_TABLE_RELAY, .table_relay = *f });
 }
 
-void region_table_relay_send(struct region *r)
+void region_relay_gossip_to_unreachable_regions(struct region *r)
 {
     if (!r->term || region_partition_drill_is_active(r) ||
         region_local_staleness_ms(r->n) > REGION_AWAY_MS)
@@ -27,7 +27,7 @@ void region_table_relay_send(struct region *r)
     for (size_t i = 0; i < r->remotes.n; i++) {
         const struct remote_region *x = r->remotes.items[i];
         struct remote_region *via =
-            remote_region_is_alive(r, x) ? NULL : region_find_relay_to_target(r, x->name, 0);
+            remote_region_is_alive(r, x) ? NULL : region_find_nearest_relay_region(r, x->name, 0);
         if (!via)
             continue;
         buf_reset(&r->scratch);
@@ -77,15 +77,15 @@ void region_table_relay_on_frame(struct region *r, const struct channel *c,
         send_to(r, remote_region_find(r, f->to), f);
 }
 
-bool region_is_reachable(const struct region *r, const struct remote_region *x)
+bool region_is_reachable(const struct region *r, const struct remote_region *remote)
 {
-    if (!x || remote_region_is_alive(r, x))
-        return x != NULL;
+    if (!remote || remote_region_is_alive(r, remote))
+        return remote != NULL;
     /* Only the leader receives relayed frames, so a follower cannot know when the last one arrived.
      * A follower gets here in dry runs, and only checks that a relay exists. */
     if (!r->term)
-        return can_relay(region_find_relay_to_target(r, x->name, 0));
-    return x->relayed_ms && region_now_ms(r) - x->relayed_ms <= REGION_AWAY_MS;
+        return can_relay(region_find_nearest_relay_region(r, remote->name, 0));
+    return remote->relayed_ms && region_now_ms(r) - remote->relayed_ms <= REGION_AWAY_MS;
 }
 
 static bool is_listed(const struct region_change *c, struct span name)
@@ -96,16 +96,17 @@ static bool is_listed(const struct region_change *c, struct span name)
     return !c->n_names;
 }
 
-bool region_is_reachable_for_table_change(const struct region *r, const struct remote_region *x,
+bool region_is_reachable_for_table_change(const struct region *r,
+                                          const struct remote_region *remote,
                                           const struct region_change *c)
 {
     const struct region_table *t = region_active_table(r);
-    if (remote_region_is_alive(r, x) || !region_is_reachable(r, x) || !c->prefix.len)
-        return region_is_reachable(r, x);
+    if (remote_region_is_alive(r, remote) || !region_is_reachable(r, remote) || !c->prefix.len)
+        return region_is_reachable(r, remote);
     const struct region_prefix_rule *rule = region_get_prefix_rule(t, c->prefix);
     uint32_t groups = 0;
-    if (rule && region_is_in_replication_group(t, x->name, rule->group))
+    if (rule && region_is_in_replication_group(t, remote->name, rule->group))
         groups = UINT32_C(1) << (region_group_find(t, rule->group) - t->groups);
-    const struct remote_region *via = region_find_relay_to_target(r, x->name, groups);
-    return via && (is_listed(c, via->name) || !is_listed(c, x->name));
+    const struct remote_region *via = region_find_nearest_relay_region(r, remote->name, groups);
+    return via && (is_listed(c, via->name) || !is_listed(c, remote->name));
 }

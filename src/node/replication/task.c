@@ -12,10 +12,10 @@ void region_admin_task_set_step(struct region *r, struct region_admin_task_run *
 {
     t->step = step;
     t->step_ms = region_now_ms(r);
-    region_schedule_work(r, 0);
+    region_schedule_replication_timer(r, 0);
 }
 
-uint64_t region_get_current_table_epoch(const struct region *r)
+uint64_t region_current_table_version(const struct region *r)
 {
     return region_active_table(r) ? region_active_table(r)->epoch : 0;
 }
@@ -24,7 +24,7 @@ static void replied(struct waiter *waiter, const struct reply *reply)
 {
     struct region_admin_task_run *t = (struct region_admin_task_run *)waiter;
     t->proposed = reply->err;
-    region_schedule_work(t->proposer.room, 0);
+    region_schedule_replication_timer(t->proposer.room, 0);
 }
 
 void region_admin_task_propose_command(struct region *r, struct region_admin_task_run *t,
@@ -153,7 +153,7 @@ static void takeover_wait(struct region *r, struct region_admin_task_run *t)
     if (r->term && !regions_writer_id_change_reason(r->n->machine.regions))
         region_admin_task_set_step(r, t, rejoin_propose);
     else
-        region_admin_task_report_blocking_region(r, t);
+        region_admin_task_explain_missing_acks(r, t);
 }
 
 static task_step begin_task;
@@ -165,12 +165,12 @@ static void begin_on_standby(struct region *r, struct region_admin_task_run *t)
 {
     bool rejoins = t->task.kind == REGION_TASK_REJOIN && t->task.force;
     bool removes = t->task.change.kind == REGION_CHANGE_REMOVE && t->task.change.force &&
-                   standby_is_waiting_for_region(r, t->task.change.name) &&
+                   standby_awaits_takeover_consent_from(r, t->task.change.name) &&
                    !remote_region_is_alive(r, remote_region_find(r, t->task.change.name));
     if (!rejoins && standby_get_refusal_reason(r) == FEED_DUPLICATE) {
         region_admin_task_finish(t, ERR_REGION_STANDBY);
     } else if (rejoins || removes) {
-        t->proposed = standby_take_over(r, &t->proposer.waiter);
+        t->proposed = standby_propose_takeover_of_region(r, &t->proposer.waiter);
         region_admin_task_set_step(r, t, rejoins ? takeover_wait : begin_task);
     } else {
         EXPLAIN(t, "%s", err_native_text(ERR_REGION_STANDBY));
@@ -179,7 +179,7 @@ static void begin_on_standby(struct region *r, struct region_admin_task_run *t)
 
 static void accept_begin(struct region *r, struct region_admin_task_run *t)
 {
-    int64_t held_ms = stream_receivers_newest_deferred_record_ms(r);
+    int64_t held_ms = stream_receivers_max_future_timestamp_ms(r);
     int64_t own_ms = region_hlc_ms(region_last_hlc(r->n->machine.region));
     int64_t ms = held_ms > own_ms ? held_ms : own_ms;
     if (!region_clock_skew_wait_ms(r->n->machine.region, region_hlc(ms),
@@ -199,7 +199,7 @@ static void restamp_wait(struct region *r, struct region_admin_task_run *t)
     const struct regions *table = r->n->machine.regions;
     const struct region_state *s = r->n->machine.region;
     if (regions_writer_id_change_reason(table)) {
-        region_admin_task_report_blocking_region(r, t);
+        region_admin_task_explain_missing_acks(r, t);
     } else if (regions_local_writer_id(table) == t->origin) {
         EXPLAIN(t, "the restamp was cancelled and changed nothing, because this region has not "
                    "received all writes of the other regions. Run it again when confman region "
@@ -413,7 +413,7 @@ struct region_admin_task_run *region_admin_task_start(struct node *n,
 void region_admin_task_cancel_callback(struct node *n, struct region_admin_task_run *t)
 {
     t->done = NULL;
-    region_schedule_work(n->state.region, 0);
+    region_schedule_replication_timer(n->state.region, 0);
 }
 
 static void stop_task(struct region *r, struct region_admin_task_run *t)
@@ -449,7 +449,7 @@ static void task_free(struct region *r, struct region_admin_task_run *t)
     mem_free(&r->n->alloc, t, sizeof(*t));
 }
 
-void region_admin_tasks_advance(struct region *r)
+void region_admin_tasks_step(struct region *r)
 {
     for (size_t i = r->tasks.n; i-- > 0;) {
         struct region_admin_task_run *t = r->tasks.items[i];
@@ -460,7 +460,7 @@ void region_admin_tasks_advance(struct region *r)
         CHECK(!t->proposer.waiter.waiting);
         r->tasks.items[i] = r->tasks.items[--r->tasks.n];
         t->result.detail = t->detail;
-        t->result.epoch = region_get_current_table_epoch(r);
+        t->result.epoch = region_current_table_version(r);
         if (t->done)
             t->done(t->context, &t->result);
         task_free(r, t);

@@ -36,7 +36,7 @@ struct region_admin_task_run {
 void region_admin_task_finish(struct region_admin_task_run *t, enum err e);
 void region_admin_task_set_step(struct region *r, struct region_admin_task_run *t, task_step *step);
 /* Returns the epoch of the region table, or 0 if there is no table. */
-uint64_t region_get_current_table_epoch(const struct region *r);
+uint64_t region_current_table_version(const struct region *r);
 /* Proposes a command. `next` runs once it is applied. */
 void region_admin_task_propose_command(struct region *r, struct region_admin_task_run *t,
                                        enum region_command_kind kind, bool flag, task_step *next);
@@ -44,7 +44,7 @@ void region_admin_task_propose_command(struct region *r, struct region_admin_tas
 /* ---- task_table.c ---- */
 
 task_step task_change_check, task_change_begin, task_change_logged, task_await_adoption;
-void region_admin_task_report_blocking_region(struct region *r, struct region_admin_task_run *t);
+void region_admin_task_explain_missing_acks(struct region *r, struct region_admin_task_run *t);
 /* True if this region is the home of any prefix. */
 bool region_is_home_of_any_prefix(const struct region *r);
 /* Fails the task and returns true if region `name` holds the only copy of some data, unless the

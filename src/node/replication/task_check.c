@@ -140,7 +140,7 @@ bool region_change_adds_and_removes_regions(struct region *r, const struct regio
 void region_format_unreachable_error(struct region *r, const char *message_prefix, struct span name,
                                      char *detail)
 {
-    const struct remote_region *via = region_find_relay_to_target(r, name, 0);
+    const struct remote_region *via = region_find_nearest_relay_region(r, name, 0);
     if (via)
         EXPLAIN("%s%.*s is reachable only through %s, which cannot relay this. "
                 "Repair the direct link",

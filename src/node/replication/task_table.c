@@ -26,7 +26,7 @@ void task_await_adoption(struct region *r, struct region_admin_task_run *t)
         const struct remote_region *x =
             remote_region_find(r, region_active_table(r)->regions[i].name);
         if (region_is_reachable(r, x) &&
-            (x->epoch < region_get_current_table_epoch(r) || x->state == FEED_JOINING)) {
+            (x->epoch < region_current_table_version(r) || x->state == FEED_JOINING)) {
             EXPLAIN(t, "%s is still catching up", x->channel.name);
             settled = false;
         }
@@ -63,7 +63,7 @@ void region_propose_version_upgrade(struct region *r)
     const struct regions *regions = r->n->machine.regions;
     const struct region_table *next = regions_proposed_table(regions);
     if (regions_are_all_upgraded(regions) || r->n->machine.level < MACHINE_LEVEL_REGIONS ||
-        !regions_local_is_group_coordinator(regions, 1))
+        !regions_local_region_is_first_in_group(regions, 1))
         return;
     bool ready = others_can_upgrade(r, region_active_table(r));
     if (ready && !next)
@@ -136,10 +136,10 @@ static void change_too_old(struct region *r, struct region_admin_task_run *t)
 /* Reports which region has yet to confirm the table change. Withdraws the change if it adds a
  * region that can never confirm, because that region belongs to another federation, has a different
  * name, or runs too old a release. */
-void region_admin_task_report_blocking_region(struct region *r, struct region_admin_task_run *t)
+void region_admin_task_explain_missing_acks(struct region *r, struct region_admin_task_run *t)
 {
     const struct region_table *next = regions_proposed_table(r->n->machine.regions);
-    uint32_t awaited = regions_pending_table_ack_mask(r->n->machine.regions);
+    uint32_t awaited = regions_yet_to_ack_proposed_table_mask(r->n->machine.regions);
     for (size_t i = 0; next && i < next->n_regions; i++) {
         const struct remote_region *x =
             awaited >> i & 1 ? remote_region_find(r, next->regions[i].name) : NULL;
@@ -180,7 +180,7 @@ static void report_stuck_proposal(struct region *r, struct region_admin_task_run
 {
     const struct regions *regions = r->n->machine.regions;
     const struct remote_region *x = find_absent_confirmer(
-        r, t, regions_pending_table_ack_mask(regions), regions_proposed_table(regions));
+        r, t, regions_yet_to_ack_proposed_table_mask(regions), regions_proposed_table(regions));
     if (!x || region_now_ms(r) - t->step_ms < RETRY_MS)
         return;
     EXPLAIN(t, "the change waits for %s, which is away. It completes when %s is back%s",
@@ -235,10 +235,10 @@ static void change_confirm(struct region *r, struct region_admin_task_run *t)
     enum err refused = regions_last_proposal_rejection(table, &by);
     if (is_target(r, &t->task.change)) {
         region_admin_task_set_step(r, t, change_switch);
-    } else if (region_get_current_table_epoch(r) > t->epoch && in_force(r, &t->task.change)) {
+    } else if (region_current_table_version(r) > t->epoch && in_force(r, &t->task.change)) {
         region_admin_task_set_step(r, t, task_await_adoption);
     } else if (regions_proposed_table(table) || t->task.change.kind == REGION_CHANGE_REJOIN) {
-        region_admin_task_report_blocking_region(r, t);
+        region_admin_task_explain_missing_acks(r, t);
         if (t->step == change_confirm)
             report_stuck_proposal(r, t);
     } else if (refused == ERR_REGION_JOINING) {
@@ -246,7 +246,7 @@ static void change_confirm(struct region *r, struct region_admin_task_run *t)
     } else if (refused != ERR_OK) {
         EXPLAIN(t, "%.*s has refused: %s", SPAN_ARG(by), err_native_text(refused));
         region_admin_task_finish(t, refused);
-    } else if (region_get_current_table_epoch(r) >
+    } else if (region_current_table_version(r) >
                t->epoch) { /* another region changed the table first */
         region_admin_task_set_step(r, t, task_change_begin);
     } else {
@@ -283,7 +283,7 @@ void task_change_logged(struct region *r, struct region_admin_task_run *t)
     bool early = region_now_ms(r) - t->begun_ms < RETRY_MS;
     t->proposed = ERR_OK;
     if (e == ERR_OK && (t->task.change.kind != REGION_CHANGE_WITHDRAW ||
-                        regions_pending_table_ack_mask(r->n->machine.regions))) {
+                        regions_yet_to_ack_proposed_table_mask(r->n->machine.regions))) {
         region_admin_task_set_step(r, t, change_confirm);
     } else if (e == ERR_REGION_JOINING) {
         await_copy(r, t, region_own_name(r));
@@ -325,7 +325,7 @@ static void keep_pending_removals(struct region *r, struct region_admin_task_run
     struct span *names = ARENA_ARRAY(&t->arena, struct span, REGIONS_MAX);
     c->names = names;
     c->n_names = 0;
-    if (!regions_pending_table_ack_mask(r->n->machine.regions) ||
+    if (!regions_yet_to_ack_proposed_table_mask(r->n->machine.regions) ||
         span_equal(c->name, region_own_name(r)))
         return;
     for (const struct region_info *x = table->regions; x < table->regions + table->n_regions; x++)
@@ -431,7 +431,7 @@ void task_change_begin(struct region *r, struct region_admin_task_run *t)
     }
     if (c->kind == REGION_CHANGE_REMOVE && c->force)
         keep_pending_removals(r, t);
-    t->epoch = region_get_current_table_epoch(r);
+    t->epoch = region_current_table_version(r);
     t->task.change.upgraded =
         t->task.change.kind == REGION_CHANGE_FOUND && r->n->machine.level >= MACHINE_LEVEL_REGIONS;
     t->proposed = propose_change(r, &t->task.change, &t->proposer.waiter);

@@ -64,7 +64,8 @@ static void follow_stored(struct region *r)
 /* Returns the time up to which this member has all writes of a region. */
 static int64_t complete_ms(const struct region *r, struct span name, uint32_t group)
 {
-    const struct progress *p = remote_region_find_progress(remote_region_find(r, name), group);
+    const struct progress *p =
+        remote_region_find_replication_progress(remote_region_find(r, name), group);
     if (span_equal(name, region_own_name(r)))
         return region_now_ms(r);
     return p && p->complete_ms ? p->complete_ms : NEVER_MS;
@@ -142,7 +143,7 @@ static int64_t users_age_ms(const struct region *r)
     return r->trust.known ? loop_lasting_ms() - r->trust.current_ms : uptime_ms(r);
 }
 
-bool replicated_auth_has_expired(struct region *r)
+bool replicated_users_are_too_stale(struct region *r)
 {
     int64_t limit_ms = r->n->params.region_trust * 1000;
     if (!r->trust.known || users_age_ms(r) > limit_ms)
@@ -150,11 +151,11 @@ bool replicated_auth_has_expired(struct region *r)
     return region_active_table(r) && users_age_ms(r) > limit_ms && !is_authoritative(r);
 }
 
-bool region_auth_is_stale(const struct node *n)
+bool region_must_distrust_replicated_users(const struct node *n)
 {
     return n->params.region_trust_strict &&
            (regions_local_region_removal_reason(n->machine.regions) ||
-            replicated_auth_has_expired(n->state.region));
+            replicated_users_are_too_stale(n->state.region));
 }
 
 static bool must_store(const struct region *r, int64_t wall_ms)
@@ -167,7 +168,7 @@ static bool must_store(const struct region *r, int64_t wall_ms)
            llabs(loop_wall_ms(r->n->loop) - s.wall_ms) > interval_ms;
 }
 
-void replicated_auth_persist_sync_time(struct region *r)
+void replicated_users_persist_last_sync_time(struct region *r)
 {
     struct node *n = r->n;
     struct txn t = { .arena = &n->turn };
@@ -183,11 +184,11 @@ void replicated_auth_persist_sync_time(struct region *r)
     (void)!replica_propose_txn(n, &t);
 }
 
-void replicated_auth_expiry_tick(struct region *r)
+void replicated_users_check_staleness_tick(struct region *r)
 {
     trust_update(r);
     bool refused = r->trust.refuses;
-    r->trust.refuses = region_auth_is_stale(r->n);
+    r->trust.refuses = region_must_distrust_replicated_users(r->n);
     if (r->trust.refuses && !refused)
         subsystems_recheck_permissions(r->n);
 }

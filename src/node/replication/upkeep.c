@@ -17,7 +17,7 @@ struct span region_get_prefix_home(const struct region *r, const struct region_p
 }
 
 enum err region_propose_home_move(struct region *r, const struct region_home_move *m,
-                                  struct waiter *t)
+                                  struct waiter *waiter)
 {
     if (clock_skew_blocks_writes(r))
         return ERR_REGION_CLOCK_SKEW;
@@ -34,7 +34,7 @@ enum err region_propose_home_move(struct region *r, const struct region_home_mov
     buf_reset(&r->scratch);
     region_home_move_encode(m, &r->scratch);
     struct region_command c = { .kind = REGION_DO_MOVE, .bytes = buf_all(&r->scratch) };
-    return region_propose_command(r, &c, t);
+    return region_propose_command(r, &c, waiter);
 }
 
 bool region_peer_has_auth_disabled(const struct region *r, struct span name)
@@ -269,7 +269,7 @@ static bool resolve_denylist_conflict(struct node *n, const struct kv_version *v
     txn_require_unchanged(&t, n->machine.kv, c.key);
     /* Pass 0 as the current time, so that the revocation is restored even if it seems to have
      * expired. Our clock may be ahead. */
-    if (region_denylist_value_is_stricter(c.value, now ? kv_value(now) : SPAN_NONE, 0))
+    if (region_denylist_value_revokes_more(c.value, now ? kv_value(now) : SPAN_NONE, 0))
         t.ops[t.n_ops++] =
             (struct kv_op){ .type = KV_OP_PUT, .put = { .key = c.key, .value = c.value } };
     txn_delete(&t, kv_key(v), SPAN_NONE);
@@ -320,7 +320,7 @@ static void leader_upkeep(struct region *r, const struct region_table *t)
         take_over_lost_homes(r, t);
     region_propose_version_upgrade(r);
     home_lease_persist_auto_failover_setting(r);
-    replicated_auth_persist_sync_time(r);
+    replicated_users_persist_last_sync_time(r);
     r->n->metrics.region_conflicts_dropped +=
         trim_to_conflict_limit(r->n, keys_prefix(KEYS_CONFLICT));
     if (may_write_resolved(r->n))

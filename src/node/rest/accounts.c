@@ -149,7 +149,7 @@ static void on_goal_reached(struct call *call, enum err e)
 
 static void committed(struct call_request *request, const struct reply *reply)
 {
-    call_detach_request(request);
+    call_detach_request_without_response(request);
     call_answer(request->call, reply);
 }
 
@@ -201,7 +201,7 @@ static bool omits_a_key(struct call *call)
     return false;
 }
 
-bool accounts_on_reply(struct call *call, const struct reply *reply)
+bool accounts_continue_call_after_reply(struct call *call, const struct reply *reply)
 {
     enum err e = ERR_OK;
     /* The call begins with a read of the user list. Its reply shows that this member is up to date,

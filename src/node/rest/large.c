@@ -205,7 +205,8 @@ static bool queue_behind_batch(struct large *x)
 {
     const struct kv *kv = x->node->machine.kv;
     x->plan->revision = kv_revision(kv);
-    x->awaited = batch_find_overlapping(x->call->rest->change, kv, INT64_MAX, &x->node->turn);
+    x->awaited =
+        batch_find_id_with_overlapping_keys(x->call->rest->change, kv, INT64_MAX, &x->node->turn);
     if (!x->awaited)
         return false;
     x->phase = QUEUED;
@@ -378,22 +379,23 @@ static void begin_store(struct large *x)
     const struct change_set *c = rest->change;
     struct kv_txn txn;
     struct span kind = c->import ? SPAN("import") : c->undoes ? SPAN("undo") : SPAN("rollback");
-    x->batch = (struct batch){ .id = batch_next_id(rest->world, n->machine.kv, &n->turn),
-                               .state = BATCH_STORING,
-                               .kind = kind,
-                               .environment = c->undoes ? SPAN_NONE : c->environment,
-                               .prefix = c->import ? c->import->prefix : SPAN_NONE,
-                               .scope = batch_scope_of_change_set(c, n->machine.kv, &x->arena),
-                               .log = c->log,
-                               .changes = (int64_t)c->n,
-                               .unchanged = (int64_t)c->unchanged,
-                               .undoes = c->undoes };
+    x->batch =
+        (struct batch){ .id = batch_next_id(rest->world, n->machine.kv, &n->turn),
+                        .state = BATCH_STORING,
+                        .kind = kind,
+                        .environment = c->undoes ? SPAN_NONE : c->environment,
+                        .prefix = c->import ? c->import->prefix : SPAN_NONE,
+                        .scope = batch_get_change_set_key_prefix(c, n->machine.kv, &x->arena),
+                        .log = c->log,
+                        .changes = (int64_t)c->n,
+                        .unchanged = (int64_t)c->unchanged,
+                        .undoes = c->undoes };
     for (size_t i = 0; i < c->n; i++)
         x->batch.removed += c->items[i].deletes;
     x->batch.without_now = n->machine.level >= MACHINE_LEVEL_GUARDS && !c->consent->now;
     x->phase = STORING;
     x->revision = 0;
-    batch_build_txn_to_store_header(&x->batch, &n->turn, &txn);
+    batch_build_txn_to_store_main_record(&x->batch, &n->turn, &txn);
     (void)propose(x, &txn);
 }
 
@@ -429,8 +431,8 @@ static bool store(struct large *x)
     x->batch.head = now.head;
     batch_build_txn_to_start(&x->batch, n->machine.kv, &n->turn, &txn);
     if (n->machine.level >= MACHINE_LEVEL_GUARDS) {
-        fence_add_compare(n->machine.kv, &txn, &n->turn);
-        fence_add_put(&txn, &n->turn);
+        fence_key_require_unchanged_in_txn(n->machine.kv, &txn, &n->turn);
+        fence_key_add_put_to_txn(&txn, &n->turn);
     }
     x->call->conflicts = x->lost_starts;
     return propose(x, &txn);
@@ -727,7 +729,7 @@ static bool may_see(const struct call_request *request, const struct batch *b)
     enum call_verb verb = call->rest->batch->verb == BATCHES_RESUME ? CALL_PUT : CALL_READ;
     return (request->user.len &&
             span_equal(request->user, kv_author(call->node->machine.kv, b->head))) ||
-           call_is_item_allowed(request, call_acl_resource_for_key(verb, kv_key(b->head)));
+           call_may_access_list_item(request, call_acl_resource_for_key(verb, kv_key(b->head)));
 }
 
 /* Returns the error for a missing or hidden batch. A caller who may not read batch keys gets a
@@ -751,14 +753,14 @@ static void resume(struct call_request *request, const struct batch *b)
                          .auth_revision = REQUEST_BY_NODE };
     next.state = BATCH_RUNNING;
     next.why = SPAN_NONE;
-    batch_build_txn_to_store_header(&next, &call->arena, &r.txn);
+    batch_build_txn_to_store_main_record(&next, &call->arena, &r.txn);
     request->keeps_author = true;
     call_commit(request, &r);
 }
 
 static void on_resumed(struct call_request *request, const struct reply *reply)
 {
-    call_detach_request(request);
+    call_detach_request_without_response(request);
     call_answer(request->call, reply);
 }
 

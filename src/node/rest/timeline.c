@@ -22,13 +22,13 @@ struct looks {
 static bool may_read_key(void *context, struct span key)
 {
     const struct timeline_scan *x = context;
-    return call_is_item_allowed(&x->request, call_acl_resource_for_key(CALL_READ, key));
+    return call_may_access_list_item(&x->request, call_acl_resource_for_key(CALL_READ, key));
 }
 
 static bool may_read_range(const void *context, struct span key, struct span end)
 {
     const struct timeline_scan *x = context;
-    return call_is_item_allowed(&x->request, (struct call_resource){ CALL_READ, key, end });
+    return call_may_access_list_item(&x->request, (struct call_resource){ CALL_READ, key, end });
 }
 
 static void on_call_ended(struct call_request *request)
@@ -52,7 +52,7 @@ static void respond(struct timeline_scan *x)
         timeline_add_journal_entries(x->timeline, call->node->machine.journal);
     rest_respond_timeline(call->rest->timeline, x->timeline, &call->arena, &a);
     call->tells_age = true;
-    call_detach_request(&x->request);
+    call_detach_request_without_response(&x->request);
     call_answer_http(call, &a);
 }
 
@@ -74,7 +74,7 @@ static void run(struct call_request *request)
 
 static void refused(struct call_request *request, enum err e)
 {
-    call_detach_request(request);
+    call_detach_request_without_response(request);
     call_end(request->call, e);
 }
 

@@ -52,13 +52,13 @@ static void validate_and_commit(struct call_request *request)
     const struct change_set *c = call->rest->change;
     bool fenced = (c->gathers || c->given) && call->node->machine.level >= MACHINE_LEVEL_GUARDS;
     if (fenced)
-        fence_add_compare(call->node->machine.kv, &r->txn, &call->arena);
+        fence_key_require_unchanged_in_txn(call->node->machine.kv, &r->txn, &call->arena);
     if (!call_validate_write(call))
         return;
     if (fenced) {
         /* Replace the put that validation may have added, which does not mark an import. */
         r->txn.n_success -= machine_puts_fence(r);
-        fence_add_put(&r->txn, &call->arena);
+        fence_key_add_put_to_txn(&r->txn, &call->arena);
     }
     call_commit(request, r);
 }
@@ -76,8 +76,8 @@ static void plan(struct call_request *request)
     if (rest->change->services)
         n->subsystems.hooks->plan_service_changes(call);
     /* An import or rollback of any size waits in large.c for a batch that writes the same keys. */
-    bool waits = rest->change->gathers &&
-                 batch_find_overlapping(rest->change, n->machine.kv, INT64_MAX, &n->turn);
+    bool waits = rest->change->gathers && batch_find_id_with_overlapping_keys(
+                                              rest->change, n->machine.kv, INT64_MAX, &n->turn);
     if (!waits)
         rest_prepare_change(rest, n->machine.kv, &call->arena, &a, &writes);
     if (waits || rest->change->large) {

@@ -39,7 +39,7 @@ static void on_call_gone(struct call_request *request)
 static void respond(struct request_state *a, const struct http_answer *out)
 {
     a->call->node->metrics.requests_refused += out->status >= 400;
-    call_detach_request(&a->request);
+    call_detach_request_without_response(&a->request);
     call_answer_http(a->call, out);
 }
 
@@ -53,7 +53,7 @@ static bool reject(struct request_state *a, enum err e, const char *detail)
 
 static void refused(struct call_request *request, enum err e)
 {
-    call_detach_request(request);
+    call_detach_request_without_response(request);
     call_refuse_http(request->call, e, NULL);
 }
 
@@ -83,7 +83,7 @@ static void respond_rollout(struct request_state *a, const struct rollout *r, in
     struct http_answer out;
     if (a->census && r->state.phase < ROLLOUT_DONE) {
         told.census = client_census_get_clients(a->census);
-        told.report = client_census_get_gate_status(a->census);
+        told.report = client_census_get_gate_status_json(a->census);
         told.n_regions =
             rollout_load_region_reports(call->node, r->id, &call->arena, &told.regions);
     }
@@ -109,7 +109,7 @@ static struct span gate_permission_key(const struct rollout_gate *g, struct aren
 static bool may_use_gate(const struct request_state *a, const struct rollout_gate *g)
 {
     return g->kind == ROLLOUT_PERSON ||
-           call_is_item_allowed(
+           call_may_access_list_item(
                &a->request,
                call_acl_resource_for_key(CALL_READ, gate_permission_key(g, &a->call->arena)));
 }
@@ -211,7 +211,8 @@ static void on_gate_trial(struct rollout_gate_query *g, struct rollout_gate_resu
 {
     struct request_state *a = g->context;
     const struct rollout_gate *gate = &a->settled.gates[g - a->gates];
-    bool lenient = gate->kind == ROLLOUT_HOOK || rollout_promql_uses_host_vars(gate->text);
+    bool lenient =
+        gate->kind == ROLLOUT_HOOK || rollout_promql_uses_host_list_variables(gate->text);
     if (said.understood && said.verdict == ROLLOUT_BREAKS && !may_use_gate(a, gate))
         said = (struct rollout_gate_result){ .verdict = ROLLOUT_BREAKS,
                                              .understood = true,
@@ -234,8 +235,8 @@ static void try_gates(void *context)
             continue;
         *g = (struct rollout_gate_query){ .heard = on_gate_trial, .context = a };
         struct rollout_gate_result said =
-            !rollout_plan_has_change_of_kind(&r->plan, false) &&
-                    rollout_promql_uses_host_vars(r->plan.gates[i].text)
+            !rollout_plan_changes_any_flag_or_config(&r->plan, false) &&
+                    rollout_promql_uses_host_list_variables(r->plan.gates[i].text)
                 ? rollout_make_gate_result(ROLLOUT_HOLDS,
                                            "flags go by users, so $in and $out have no hosts")
                 : rollout_gate_start_query(a->call->node, g, r, i,
@@ -308,8 +309,8 @@ static void run_command(struct request_state *a)
     if (ask->verb == ROLLOUT_APPROVE || ask->verb == ROLLOUT_NEXT)
         ask->wave = (int64_t)r->state.n_waves;
     if (e == ERR_OK && !why)
-        why = rollout_build_step_request(call->node, r, &next, a->request.user, &call->arena,
-                                         &request);
+        why = rollout_build_state_transition_request(call->node, r, &next, a->request.user,
+                                                     &call->arena, &request);
     if (e != ERR_OK || why)
         reject(a, why ? ERR_ROLLOUT_STATE : e, why ? why : denial);
     else

@@ -49,7 +49,7 @@ static void count_own(struct client_census *c)
         return;
     }
     buf_open(&page, &n->alloc);
-    rollout_encode_clients_page(n, c->rollout, c->plan, &c->cursor, &page);
+    rollout_encode_page_of_affected_clients(n, c->rollout, c->plan, &c->cursor, &page);
     CHECK(rollout_decode_and_add_clients(&c->clients, buf_all(&page), &c->arena));
     buf_close(&page);
     c->own_done = !c->cursor.len;
@@ -86,7 +86,7 @@ static void on_timer(void *context)
         finish(c);
 }
 
-struct client_census *client_census_open(struct node *n, int64_t id, struct span plan,
+struct client_census *client_census_open(struct node *n, int64_t rollout_id, struct span plan,
                                          void (*done)(void *context), void *context)
 {
     struct rollouts *all = n->state.rollouts;
@@ -95,7 +95,7 @@ struct client_census *client_census_open(struct node *n, int64_t id, struct span
     *c = (struct client_census){ .next = all->censuses,
                                  .node = n,
                                  .id = ++all->census_id,
-                                 .rollout = id,
+                                 .rollout = rollout_id,
                                  .heard_ms = loop_now_ms(n->loop),
                                  .timer = { .callback = on_timer, .context = c },
                                  .done = done,
@@ -140,7 +140,7 @@ const struct rollout_census *client_census_get_clients(const struct client_censu
     return &c->clients;
 }
 
-struct span client_census_get_gate_status(const struct client_census *c)
+struct span client_census_get_gate_status_json(const struct client_census *c)
 {
     return c->report;
 }
@@ -154,7 +154,7 @@ static void send_page(struct node *n, uint64_t to, const struct peer_census *q)
     buf_open(&cursor, &n->alloc);
     buf_open(&page, &n->alloc);
     buf_span(&cursor, q->after);
-    rollout_encode_clients_page(n, (int64_t)q->rollout, q->plan, &cursor, &page);
+    rollout_encode_page_of_affected_clients(n, (int64_t)q->rollout, q->plan, &cursor, &page);
     f.counted.id = q->id;
     f.counted.next = buf_all(&cursor);
     f.counted.clients = buf_all(&page);

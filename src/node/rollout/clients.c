@@ -51,7 +51,7 @@ static const struct rollout_state *state_at(struct client_scan *x, int64_t revis
 static bool had_new_values(struct client_scan *x, bool flags, int64_t revision)
 {
     const struct rollout_state *s = x->rollout && revision ? state_at(x, revision) : NULL;
-    return s && (flags ? rollout_current_wave_is_for_flags(&x->plan, s)
+    return s && (flags ? rollout_current_wave_targets_flag_users(&x->plan, s)
                        : rollout_first_wave_for_client(s, x->client.place) > 0);
 }
 
@@ -76,7 +76,7 @@ static const struct rollout_plan *readable_plan(struct client_scan *x,
     for (size_t i = 0; i < x->plan.n_changes; i++) {
         const struct rollout_change *c = &x->plan.changes[i];
         struct span environment, name;
-        rollout_split_key(c->key, &environment, &name);
+        rollout_parse_key_environment_and_name(c->key, &environment, &name);
         struct span inherited = ARENA_JOIN(arena, keys_prefix(c->flag ? KEYS_FLAG : KEYS_CONFIG),
                                            row->scope->environment, SPAN("/"), name);
         if (may_read(x, row->user, c->key) || may_read(x, row->user, inherited))
@@ -254,7 +254,7 @@ static void begin_client(struct client_scan *x, const struct delivery_row *row)
         .instance = row->instance,
         .user = row->user,
         .host = rollout_get_label(row->waves, SPAN("host")),
-        .zone = rollout_get_label(row->waves, rollout_zone_label(&x->plan)),
+        .zone = rollout_get_label(row->waves, rollout_plan_zone_label_name(&x->plan)),
         .place = rollout_compute_client_bucket(&x->plan, row->waves, x->region),
         .flags =
             (row->connected || x->polls ? 0U : ROLLOUT_IS_GONE) |
@@ -291,8 +291,8 @@ static struct span tagged_error(struct client_scan *x, const struct delivery_row
         return row->error;
     struct span root = keys_prefix(s->kind == DELIVERY_FLAGS ? KEYS_FLAG : KEYS_CONFIG);
     struct span key = ARENA_JOIN(&x->arena, root, s->environment, SPAN("/"), s->text);
-    return client_error_restrict_to_key_readers(row->error, key, s->kind != DELIVERY_KEY,
-                                                &x->arena);
+    return client_error_tag_with_required_read_access(row->error, key, s->kind != DELIVERY_KEY,
+                                                      &x->arena);
 }
 
 /* True if the census should list the clients of `user`. A running rollout lists only users whose
@@ -333,8 +333,8 @@ static void visit(void *context, const struct delivery_row *row)
     }
 }
 
-void rollout_encode_clients_page(struct node *n, int64_t id, struct span plan, struct buf *cursor,
-                                 struct buf *out)
+void rollout_encode_page_of_affected_clients(struct node *n, int64_t rollout_id, struct span plan,
+                                             struct buf *cursor, struct buf *out)
 {
     const struct rollout_set *set = rollout_active_set(config_get_rollout_index(n));
     struct client_scan x = {
@@ -350,8 +350,8 @@ void rollout_encode_clients_page(struct node *n, int64_t id, struct span plan, s
     arena_open(&x.arena, &n->alloc);
     map_open(&x.states, &n->alloc);
     map_open(&x.scopes, &n->alloc);
-    x.rollout = rollout_set_find(set, id);
-    x.state_key = rollout_build_store_key(KEYS_ROLLOUT_STATE, id, "", &x.arena);
+    x.rollout = rollout_set_find(set, rollout_id);
+    x.state_key = rollout_build_store_key(KEYS_ROLLOUT_STATE, rollout_id, "", &x.arena);
     bool valid = rollout_plan_decode(x.rollout ? x.rollout->text : plan, &x.arena, &x.plan);
     bool more = valid && !x.polls &&
                 delivery_rows(subscription_get_delivery_table(n), &at, CENSUS_PAGE, visit, &x);

@@ -37,15 +37,17 @@ static bool leads(struct node *n)
 static const struct rollout *rollout_of(const struct driver *d)
 {
     struct node *n = d->node;
-    bool drives = leads(n) && d->term == n->header.term && d->home == replica_in_home_region(n);
+    bool drives =
+        leads(n) && d->term == n->header.term && d->home == replica_is_in_config_home_region(n);
     return drives ? rollout_set_find(rollout_active_set(config_get_rollout_index(n)), d->id) : NULL;
 }
 
 /* ---- steps ---- */
 
-const char *rollout_build_step_request(struct node *n, const struct rollout *r,
-                                       const struct rollout_state *next, struct span author,
-                                       struct arena *arena, struct request *out)
+const char *rollout_build_state_transition_request(struct node *n, const struct rollout *r,
+                                                   const struct rollout_state *next,
+                                                   struct span author, struct arena *arena,
+                                                   struct request *out)
 {
     const struct config_callbacks *world = config_make_user_callbacks(n, r->author, arena);
     *out =
@@ -88,8 +90,8 @@ static void log_step(struct node *n, const struct rollout *r, const struct rollo
 
 /* Writes the audit record for a rollout step. Error texts from clients are left out, because they
  * may quote a config value. */
-void rollout_write_step_to_audit_log(struct node *n, const struct request *request,
-                                     const struct rollout *r, const struct rollout_census *census)
+void rollout_audit_state_transition(struct node *n, const struct request *request,
+                                    const struct rollout *r, const struct rollout_census *census)
 {
     static const char *const names[] = { "reporter", "client", "instance" };
     struct rollout_counts k = rollout_count_client_groups(&r->state, census);
@@ -110,16 +112,17 @@ static void propose(struct driver *d, const struct rollout *r, struct rollout_st
     if (again && now < d->proposed_ms + PROPOSE_RETRY_MS)
         return;
     struct span author = next->phase == ROLLOUT_DONE ? r->author : SPAN("rollout");
-    const char *why = rollout_build_step_request(n, r, next, author, &n->turn, &request);
+    const char *why =
+        rollout_build_state_transition_request(n, r, next, author, &n->turn, &request);
     if (why) {
         *next = r->state;
         if (!rollout_put_on_hold_for_gate(next, "write", span_text(why), loop_wall_ms(n->loop)) ||
-            rollout_build_step_request(n, r, next, SPAN("rollout"), &n->turn, &request))
+            rollout_build_state_transition_request(n, r, next, SPAN("rollout"), &n->turn, &request))
             return;
     }
     if (replica_propose(n, &request, NULL, 0) != ERR_OK)
         return;
-    rollout_write_step_to_audit_log(n, &request, r, client_census_get_clients(d->census));
+    rollout_audit_state_transition(n, &request, r, client_census_get_clients(d->census));
     d->proposed_on = r->state_revision;
     d->proposed_ms = now;
     if (!again)
@@ -209,7 +212,7 @@ static void on_timer(void *context)
     if (r)
         d->census = client_census_open(d->node, d->id, r->text, on_census_done, d);
     else
-        rollout_reconcile_control_loops(d->node);
+        rollout_start_or_stop_control_loops(d->node);
 }
 
 /* ---- the set of drivers ---- */
@@ -233,7 +236,7 @@ static void drop(struct driver **at)
     mem_free(&d->node->alloc, d, sizeof(*d));
 }
 
-void rollout_reconcile_control_loops(struct node *n)
+void rollout_start_or_stop_control_loops(struct node *n)
 {
     struct rollouts *all = n->state.rollouts;
     const struct rollout_set *set = rollout_active_set(config_get_rollout_index(n));
@@ -250,7 +253,7 @@ void rollout_reconcile_control_loops(struct node *n)
         d->node = n;
         d->id = set->items[i]->id;
         d->term = n->header.term;
-        d->home = replica_in_home_region(n);
+        d->home = replica_is_in_config_home_region(n);
         d->timer = (struct loop_timer){ .callback = on_timer, .context = d };
         all->drivers = d;
         loop_timer_set(n->loop, &d->timer, loop_now_ms(n->loop) + 1);

@@ -176,7 +176,7 @@ static bool make_query(struct gate_job *j, struct span url, const struct rollout
     struct buf query, form;
     buf_open(&query, &j->alloc);
     buf_open(&form, &j->alloc);
-    bool hosts = rollout_promql_expand_host_vars(g->text, clients, &query);
+    bool hosts = rollout_promql_expand_host_list_variables(g->text, clients, &query);
     buf_text(&form, "query=");
     percent_encode(buf_all(&query), "~", &form);
     j->fetch.url = arena_format(&j->arena, "%.*s/api/v1/query", SPAN_ARG(url));
@@ -212,15 +212,14 @@ static struct rollout_gate_result without_hosts(const struct rollout *r,
     return rollout_make_gate_result(ROLLOUT_HOLDS, "no client has told a host for $in or $out");
 }
 
-struct rollout_gate_result rollout_gate_start_query(struct node *n, struct rollout_gate_query *a,
-                                                    const struct rollout *r, size_t gate,
-                                                    const struct rollout_census *clients,
-                                                    bool is_preflight)
+struct rollout_gate_result
+rollout_gate_start_query(struct node *n, struct rollout_gate_query *query, const struct rollout *r,
+                         size_t gate, const struct rollout_census *clients, bool is_preflight)
 {
     const struct rollout_gate *g = &r->plan.gates[gate];
     struct span url = address_of(n, g);
-    CHECK(!a->job);
-    a->asked_ms = loop_now_ms(n->loop);
+    CHECK(!query->job);
+    query->asked_ms = loop_now_ms(n->loop);
     if (!url.len)
         return rollout_make_gate_result(ROLLOUT_HOLDS, "member %s has %s", n->params.name,
                                         g->kind == ROLLOUT_QUERY
@@ -245,18 +244,18 @@ struct rollout_gate_result rollout_gate_start_query(struct node *n, struct rollo
         job_free(j);
         return without_hosts(r, clients);
     }
-    a->job = j;
-    j->ask = a;
+    query->job = j;
+    j->ask = query;
     n->metrics.rollout_gates_asked++;
     thread_submit(n->state.rollouts->gate_workers, &j->job);
     return (struct rollout_gate_result){ .verdict = ROLLOUT_PENDING };
 }
 
-void rollout_gate_cancel_query(struct rollout_gate_query *a)
+void rollout_gate_cancel_query(struct rollout_gate_query *query)
 {
-    if (a->job) {
-        a->job->ask = NULL;
-        atomic_store(&a->job->stop, true);
+    if (query->job) {
+        query->job->ask = NULL;
+        atomic_store(&query->job->stop, true);
     }
-    a->job = NULL;
+    query->job = NULL;
 }

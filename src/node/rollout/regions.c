@@ -50,18 +50,19 @@ static void write_own(struct node *n, const struct txn *t, const struct rollout 
     if (e != ERR_OK)
         slog(SLOG_DEBUG, "a report on a rollout is not written", "error=%s", err_code(e));
     else if (stops)
-        rollout_write_step_to_audit_log(n, &r, stops, census);
+        rollout_audit_state_transition(n, &r, stops, census);
 }
 
 void rollout_write_region_report(struct node *n, const struct rollout *r,
-                                 struct rollout_leader_state *m, const struct rollout_inputs *f)
+                                 struct rollout_leader_state *leader,
+                                 const struct rollout_inputs *inputs)
 {
     struct span self = regions_local_name(n->machine.regions),
                 key = rollout_region_report_key(self, r->id, &n->turn);
     struct rollout_region_report own =
         rollout_region_report_load(n->machine.kv, self, r->id, 0, &n->turn);
     struct span text =
-        r->stopped ? SPAN_NONE : rollout_build_region_report(r, &own, m, f, &n->turn);
+        r->stopped ? SPAN_NONE : rollout_build_region_report(r, &own, leader, inputs, &n->turn);
     const struct kv_version *stored = kv_get(n->machine.kv, key, 0);
     struct txn t = { .arena = &n->turn };
     struct buf value;
@@ -71,7 +72,8 @@ void rollout_write_region_report(struct node *n, const struct rollout *r,
     buf_span(&value, text);
     txn_require_mod_revision(&t, key, own.revision);
     txn_put(&t, key, &value);
-    write_own(n, &t, m->gates[ROLLOUT_CLIENTS].verdict == ROLLOUT_BREAKS ? r : NULL, f->census);
+    write_own(n, &t, leader->gates[ROLLOUT_CLIENTS].verdict == ROLLOUT_BREAKS ? r : NULL,
+              inputs->census);
 }
 
 /* Removes the reports of rollouts older than the oldest running one. */

@@ -35,21 +35,21 @@ struct rollouts {
 
 /* Appends the next page of this member's clients that the rollout plan affects, and advances the
  * cursor. An empty cursor starts at the first client, and the cursor is empty again after the last
- * page. `id` is 0 if the rollout has not started. */
-void rollout_encode_clients_page(struct node *n, int64_t id, struct span plan, struct buf *cursor,
-                                 struct buf *out);
+ * page. `rollout_id` is 0 if the rollout has not started. */
+void rollout_encode_page_of_affected_clients(struct node *n, int64_t rollout_id, struct span plan,
+                                             struct buf *cursor, struct buf *out);
 
 /* ---- census.c ---- */
 
 /* Starts a census, which collects the rollout's clients from all members. The callback is called
  * once, in a later loop iteration, unless the census is closed first. */
-struct client_census *client_census_open(struct node *n, int64_t id, struct span plan,
+struct client_census *client_census_open(struct node *n, int64_t rollout_id, struct span plan,
                                          void (*done)(void *context), void *context);
 /* Frees the census and sets *c to NULL. Does nothing if *c is already NULL. */
 void client_census_close(struct client_census **c);
 const struct rollout_census *client_census_get_clients(const struct client_census *c);
 /* Returns the leader's gate status as JSON; empty if none arrived. */
-struct span client_census_get_gate_status(const struct client_census *c);
+struct span client_census_get_gate_status_json(const struct client_census *c);
 bool client_census_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 
 /* ---- gate.c ---- */
@@ -64,29 +64,29 @@ struct rollout_gate_query {
 };
 /* Returns false, and logs the reason, if a configured Prometheus or hook URL is invalid. */
 bool rollout_gate_validate_configured_urls(struct node *n);
-/* Queries a gate. If it returns ROLLOUT_PENDING, the result is passed to the callback a->heard
+/* Queries a gate. If it returns ROLLOUT_PENDING, the result is passed to the callback query->heard
  * later. `is_preflight` is true when the gate is tested before the rollout starts. */
-struct rollout_gate_result rollout_gate_start_query(struct node *n, struct rollout_gate_query *a,
-                                                    const struct rollout *r, size_t gate,
-                                                    const struct rollout_census *clients,
-                                                    bool is_preflight);
-void rollout_gate_cancel_query(struct rollout_gate_query *a);
+struct rollout_gate_result
+rollout_gate_start_query(struct node *n, struct rollout_gate_query *query, const struct rollout *r,
+                         size_t gate, const struct rollout_census *clients, bool is_preflight);
+void rollout_gate_cancel_query(struct rollout_gate_query *query);
 
 /* ---- driver.c ---- */
 
 /* Keeps one driver (control loop) per active rollout on the leader, and none on followers. */
-void rollout_reconcile_control_loops(struct node *n);
+void rollout_start_or_stop_control_loops(struct node *n);
 void rollout_close_control_loops(struct node *n);
 struct span rollout_format_control_loop_status(struct node *n, int64_t id, struct arena *arena);
 /* Builds the write request that moves a rollout to its next state. Returns NULL on success, or the
  * reason why the rollout cannot advance. */
-const char *rollout_build_step_request(struct node *n, const struct rollout *r,
-                                       const struct rollout_state *next, struct span author,
-                                       struct arena *arena, struct request *out);
+const char *rollout_build_state_transition_request(struct node *n, const struct rollout *r,
+                                                   const struct rollout_state *next,
+                                                   struct span author, struct arena *arena,
+                                                   struct request *out);
 /* Writes the audit log entry for a rollout step that was just proposed. If client errors stop the
  * rollout, the entry names one of the clients that reported an error. */
-void rollout_write_step_to_audit_log(struct node *n, const struct request *request,
-                                     const struct rollout *r, const struct rollout_census *census);
+void rollout_audit_state_transition(struct node *n, const struct request *request,
+                                    const struct rollout *r, const struct rollout_census *census);
 
 /* ---- regions.c ---- */
 
@@ -96,7 +96,8 @@ size_t rollout_load_region_reports(struct node *n, int64_t id, struct arena *are
 struct rollout_regions rollout_list_region_names(struct node *n, struct arena *arena);
 /* Writes this region's report. Called on the leader of a region that is not the home region. */
 void rollout_write_region_report(struct node *n, const struct rollout *r,
-                                 struct rollout_leader_state *m, const struct rollout_inputs *f);
+                                 struct rollout_leader_state *leader,
+                                 const struct rollout_inputs *inputs);
 void rollout_remove_old_reports(struct node *n);
 
 /* ---- calls.c ---- */

@@ -28,7 +28,7 @@ static void on_keys_changed(struct node *n, const struct machine_done *d)
     (void)d;
     if (rollout_previous_active_set(config_get_rollout_index(n)) !=
         rollout_active_set(config_get_rollout_index(n)))
-        rollout_reconcile_control_loops(n);
+        rollout_start_or_stop_control_loops(n);
 }
 
 static void remove_old(struct node *n)
@@ -50,11 +50,11 @@ static void on_tick(struct node *n)
 {
     if (!rollout_active_set_mod_revision(config_get_rollout_index(n)))
         return; /* no rollout has ever existed */
-    rollout_reconcile_control_loops(n);
+    rollout_start_or_stop_control_loops(n);
     if (!replica_is_caught_up_leader(n) || transfer_is_loading_snapshot(n))
         return;
     rollout_remove_old_reports(n);
-    if (replica_in_home_region(n))
+    if (replica_is_in_config_home_region(n))
         remove_old(n);
 }
 

@@ -247,7 +247,7 @@ static void run(struct call_request *request)
     struct call *call = request->call;
     enum region_verb verb = call->rest->regions->verb;
     /* Leave the pipeline, because forwarding and operator tasks manage their own waits. */
-    call_detach_request(request);
+    call_detach_request_without_response(request);
     if (!has_valid_peers(call))
         call_end(call, ERR_REGION_URLS);
     else if (!conflict_webhook_url_is_allowed(call->rest->regions->webhook, &call->arena))

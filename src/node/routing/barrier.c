@@ -11,7 +11,7 @@ struct barrier {
     void (*resume)(struct call *call);
 };
 
-void routing_update_caught_up_flag(struct node *n)
+void routing_note_if_caught_up_with_leader(struct node *n)
 {
     struct federation *f = n->state.federation;
     f->caught_up = f->caught_up || (!transfer_is_loading_snapshot(n) && replica_is_caught_up(n));
@@ -55,7 +55,7 @@ static bool barrier_needed(const struct routing_call_state *probe)
      * replicated to more regions than we know of. */
     if (probe->reads && (level == CONSISTENCY_HOME || bounded_needs_leader(call)))
         return true;
-    routing_update_caught_up_flag(n);
+    routing_note_if_caught_up_with_leader(n);
     bool starting = !n->state.federation->caught_up;
     /* Our region table shows the key as shared, so an old table rarely matters. Wait for a global
      * quorum request only at startup, since its quorum is confirmed later against the table of that
@@ -112,7 +112,7 @@ bool read_barrier_wait_if_needed(const struct routing_call_state *probe,
         replica_can_skip_read_index(n))
         return false;
     call->waiter.needs_leader |= call->bounded;
-    if (waiter_required_leader_is_missing(n, &call->waiter)) {
+    if (waiter_must_fail_for_lack_of_leader(n, &call->waiter)) {
         call_end(call, ERR_NO_LEADER);
     } else if (f->n_at_barrier >= (size_t)n->params.pending_max) {
         call_end(call, ERR_TOO_MANY_REQUESTS);

@@ -27,7 +27,7 @@ static void reject(struct call *call, enum err e)
 
 static void on_replicated(struct routing_call_state *x)
 {
-    if (session_is_caught_up(x))
+    if (session_token_needs_no_more_waiting(x))
         x->caught_up(x->call);
     else
         reject(x->call, ERR_REGION_UNREACHABLE);
@@ -39,7 +39,7 @@ static void on_home_response(struct routing_call_state *x)
 {
     x->answerer = SPAN_NONE;
     if (x->answer && (x->answer->status == 200 || x->answer->status == 404))
-        routing_wait_until(x, session_is_caught_up, FORWARD_MS, on_replicated);
+        routing_wait_until(x, session_token_needs_no_more_waiting, FORWARD_MS, on_replicated);
     else if (x->answer)
         routing_reject_call(x->call, ERR_REGION_UNREACHABLE, "region %.*s responded with %d: %.*s",
                             TEXT(x->target), x->answer->status, TEXT(x->answer->body));

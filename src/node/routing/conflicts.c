@@ -55,7 +55,7 @@ static void respond(struct call *call, struct json_response *a)
         return;
     }
     jsonw_object_end(&a->w);
-    conflicts_query_other_regions(call, arena_take(&call->arena, &a->body));
+    conflicts_fan_out_request_to_regions(call, arena_take(&call->arena, &a->body));
 }
 
 /* True if the key holds a copy of the write that won conflict `c`. When a prefix rule changes, the
@@ -127,7 +127,7 @@ static void write_summary(struct call *call, struct jsonw *w, struct span key, s
         jsonw_put_text(w, "summary", SPAN("an encrypted transit key"));
         return;
     }
-    if (keyring_is_transit_archive_entry(key))
+    if (store_key_holds_archived_transit_key(key))
         jsonw_put_text(w, "summary", SPAN("archived versions of an encrypted transit key"));
     if (span_is(key, SECRET_SEAL))
         jsonw_put_text(w, "summary", SPAN("the encrypted root keys"));
@@ -231,7 +231,7 @@ static enum err authorize_discard(struct call_request *request)
 static bool is_of_replaced_transit_key(const struct kv *kv, const struct conflict *c)
 {
     const struct kv_version *now = kv_get(kv, c->of.key, 0), *stored = kv_get(kv, c->name, 0);
-    return keyring_is_transit_key(c->of.key) && c->of.won.number && now && stored &&
+    return store_key_holds_vault_transit_key(c->of.key) && c->of.won.number && now && stored &&
            kv_create_revision(now) > kv_create_revision(stored);
 }
 
@@ -253,7 +253,7 @@ static void on_discarded(struct call_request *request, const struct reply *reply
 {
     const struct conflict *c = request->context;
     struct json_response a;
-    call_detach_request(request);
+    call_detach_request_without_response(request);
     struct call *call = request->call;
     /* `has_result` is true if this region is known to have the key's final value. That is not known
      * for a discard that another region forwarded, because that region may have restored the
@@ -477,7 +477,7 @@ static void add_mount_bookkeeping(struct call *call, const struct region_conflic
 static bool is_restored_with_mount(const struct kv *kv, const struct region_conflict *c)
 {
     return mount_key_is_internal(c->key) ||
-           (mount_key_is_accessor(c->key) && !c->lost.deleted && kv_get(kv, c->key, 0));
+           (mount_is_accessor_store_key(c->key) && !c->lost.deleted && kv_get(kv, c->key, 0));
 }
 
 static struct span value_to_restore(const struct machine *m, const struct conflict *c,
@@ -491,7 +491,7 @@ static struct span value_to_restore(const struct machine *m, const struct confli
 static void write_loser(struct call *call, const struct region_conflict *c)
 {
     const struct kv *kv = call->node->machine.kv;
-    struct span value = conflict_keep_versions_available(
+    struct span value = conflict_preserve_min_transit_key_version(
         call, c, value_to_restore(&call->node->machine, call->regional->restoring, &call->arena));
     struct txn *t = ARENA_NEW(&call->arena, struct txn);
     t->arena = &call->arena;
@@ -543,7 +543,7 @@ static bool has_encryption_keys(struct routing_call_state *x)
 {
     struct node *n = x->call->node;
     const struct region_conflict *c = &x->restoring->of;
-    struct span key = conflict_ring_key(c, &n->turn);
+    struct span key = conflict_get_keyring_store_key(c, &n->turn);
     bool is_ca = span_equal(key, keys_prefix(KEYS_MESH_ROOT));
     if (c->lost.deleted ||
         !(is_ca || store_key_holds_keyring(key) || span_starts(key, SPAN(SECRET_ROOT)) ||
@@ -645,7 +645,7 @@ void conflicts_handle_request(struct call *call)
             call_answer_dry_run(call, "whether another region has the conflict; this one has not",
                                 NULL);
         else
-            conflicts_query_other_regions(call, SPAN_NONE);
+            conflicts_fan_out_request_to_regions(call, SPAN_NONE);
         return;
     }
     if (!bytes.len || region_conflict_decode(bytes, &call->arena, &c->of) != ERR_OK) {

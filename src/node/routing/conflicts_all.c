@@ -244,7 +244,7 @@ static void on_response(struct routing_call_state *x)
     ask_next(call, s);
 }
 
-void conflicts_query_other_regions(struct call *call, struct span body)
+void conflicts_fan_out_request_to_regions(struct call *call, struct span local_response)
 {
     static const struct work_ops surveying = { 0 };
     const struct regions *regions = call->node->machine.regions;
@@ -253,8 +253,8 @@ void conflicts_query_other_regions(struct call *call, struct span body)
     struct span unused;
     s->method = call->http.method;
     s->names[0] = t ? arena_copy(&call->arena, regions_local_name(regions)) : SPAN_NONE;
-    s->bodies[0] = body;
-    s->result = call->rest->regions->verb == REGIONS_CONFLICTS ? SPAN_NONE : body;
+    s->bodies[0] = local_response;
+    s->result = call->rest->regions->verb == REGIONS_CONFLICTS ? SPAN_NONE : local_response;
     s->n = s->asked = 1;
     for (size_t i = 0; t && i < t->n_regions; i++)
         if (!span_equal(t->regions[i].name, s->names[0]))

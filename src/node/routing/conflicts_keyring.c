@@ -6,24 +6,24 @@
 #include "node/routing/routing_int.h"
 #include "node/secrets/secrets.h"
 
-struct span conflict_ring_key(const struct region_conflict *c, struct arena *arena)
+struct span conflict_get_keyring_store_key(const struct region_conflict *c, struct arena *arena)
 {
-    return keyring_is_transit_archive_entry(c->key)
-               ? keyring_transit_key_of_archive_entry(c->key, arena)
+    return store_key_holds_archived_transit_key(c->key)
+               ? keyring_archive_path_to_transit_key_path(c->key, arena)
                : c->key;
 }
 
 static bool is_of_revoked_key(const struct region_conflict *c)
 {
-    return keyring_is_transit_key(c->key) &&
+    return store_key_holds_vault_transit_key(c->key) &&
            (span_is(c->why, "revoked") || (c->won.deleted && c->won.number));
 }
 
 static bool was_trimmed(struct call *call, const struct region_conflict *c, struct span current)
 {
     struct secret_keys lost;
-    int64_t first = region_transit_min_available_version(current, &call->arena);
-    return keyring_is_transit_key(c->key) &&
+    int64_t first = region_parse_transit_key_min_version(current, &call->arena);
+    return store_key_holds_vault_transit_key(c->key) &&
            secret_keys_read(c->value, &call->arena, &lost) == ERR_OK &&
            lost.items[0].number < first;
 }
@@ -43,27 +43,28 @@ bool conflict_key_is_keyring(struct call *call, const struct region_conflict *c)
     if (c->space != REGION_KEY || !now)
         return false;
     if (!store_key_holds_keyring(c->key))
-        return c->lost.deleted && keyring_is_transit_archive_entry(c->key);
+        return c->lost.deleted && store_key_holds_archived_transit_key(c->key);
     return !call->rest->regions->force || c->lost.deleted ||
            !regions_are_all_upgraded(call->node->machine.regions) ||
            !(is_of_revoked_key(c) || was_trimmed(call, c, kv_value(now)));
 }
 
-struct span conflict_keep_versions_available(struct call *call, const struct region_conflict *c,
-                                             struct span value)
+struct span conflict_preserve_min_transit_key_version(struct call *call,
+                                                      const struct region_conflict *c,
+                                                      struct span restored_value)
 {
     const struct kv_version *stored = kv_get(call->node->machine.kv, c->key, 0);
     struct secret_keys restored;
     char why[JSONR_WHY_MAX];
     json_t *settings;
     struct buf b;
-    if (!stored || !keyring_is_transit_key(c->key))
-        return value;
-    int64_t first = region_transit_min_available_version(kv_value(stored), &call->arena);
-    if (region_transit_min_available_version(value, &call->arena) <= first ||
-        secret_keys_read(value, &call->arena, &restored) != ERR_OK ||
+    if (!stored || !store_key_holds_vault_transit_key(c->key))
+        return restored_value;
+    int64_t first = region_parse_transit_key_min_version(kv_value(stored), &call->arena);
+    if (region_parse_transit_key_min_version(restored_value, &call->arena) <= first ||
+        secret_keys_read(restored_value, &call->arena, &restored) != ERR_OK ||
         jsonr_read(restored.settings, &settings, why) != ERR_OK)
-        return value;
+        return restored_value;
     json_object_set_new(settings, "min_available_version", json_integer(first));
     buf_open(&b, call->arena.alloc);
     jsonr_write(settings, &b);
@@ -86,9 +87,9 @@ void conflict_archive_replaced_keyring(struct call *call, const struct region_co
     if (keep.name.len)
         t->ops[t->n_ops++] =
             (struct kv_op){ .type = KV_OP_PUT, .put = { .key = keep.name, .value = keep.value } };
-    struct span ring_key = conflict_ring_key(c, &call->arena);
-    if (!c->lost.deleted && keyring_is_transit_key(ring_key))
-        key_archive_undo_deletion(call->node, t, ring_key, c->value);
+    struct span ring_key = conflict_get_keyring_store_key(c, &call->arena);
+    if (!c->lost.deleted && store_key_holds_vault_transit_key(ring_key))
+        key_archive_remove_deletion_records(call->node, t, ring_key, c->value);
 }
 
 bool conflict_can_merge_keyring(struct call *call, const struct region_conflict *c)
@@ -97,7 +98,7 @@ bool conflict_can_merge_keyring(struct call *call, const struct region_conflict 
         return true;
     call_refuse_http(
         call, ERR_PRECONDITION,
-        keyring_is_transit_archive_entry(c->key)
+        store_key_holds_archived_transit_key(c->key)
             ? "restoring this deletion would destroy archived versions of a transit "
               "key, which data may still need: discard the conflict, and delete the "
               "key with Vault's API if you want them destroyed"

@@ -54,33 +54,33 @@ static int64_t group_size(struct node *n, uint32_t group)
     return keys;
 }
 
-bool mass_delete_guard_allows(struct routing_call_state *x, struct span user,
-                              const struct region_verdict *v)
+bool mass_delete_guard_admit_or_reject(struct routing_call_state *routing, struct span user,
+                                       const struct region_verdict *verdict)
 {
-    struct node *n = x->call->node;
-    int64_t count = (int64_t)v->deletions, recent = 0;
-    uint64_t key = hash_bytes(v->key, 0);
+    struct node *n = routing->call->node;
+    int64_t count = (int64_t)verdict->deletions, recent = 0;
+    uint64_t key = hash_bytes(verdict->key, 0);
     /* If this write is a retry after a conflict, do not count its deletions again. The first
      * attempt was counted, but deleted nothing. */
-    int64_t counted = key == x->counted_key ? x->counted_deletions : 0;
-    if (count <= x->confirm_deletions || count <= counted)
+    int64_t counted = key == routing->counted_key ? routing->counted_deletions : 0;
+    if (count <= routing->confirm_deletions || count <= counted)
         return true;
-    struct deleter *d = deleter_of(n, hash_bytes(user, v->group));
+    struct deleter *d = deleter_of(n, hash_bytes(user, verdict->group));
     for (int i = 0; i < WINDOW_S; i++)
         recent += d->counts[i];
     recent = recent > counted ? recent - counted : 0;
     if (recent + count <= DELETIONS_FREE ||
-        recent + count <= (group_size(n, v->group) + recent) / DELETIONS_DIVISOR) {
-        if (v->err == ERR_OK && !x->call->waiter.dry_run) {
+        recent + count <= (group_size(n, verdict->group) + recent) / DELETIONS_DIVISOR) {
+        if (verdict->err == ERR_OK && !routing->call->waiter.dry_run) {
             d->counts[d->second % WINDOW_S] += (uint32_t)(count - counted);
-            x->counted_deletions = count;
-            x->counted_key = key;
+            routing->counted_deletions = count;
+            routing->counted_key = key;
         }
         return true;
     }
     n->metrics.region_deletions_refused++;
     routing_reject_call(
-        x->call, ERR_REGION_DELETIONS,
+        routing->call, ERR_REGION_DELETIONS,
         "%lld now and %lld in the last minute; repeat it with confirm_deletions=%lld",
         (long long)count, (long long)recent, (long long)count);
     return false;

@@ -32,22 +32,23 @@ static void wake(void *context)
     x->then(x);
 }
 
-void routing_wait_until(struct routing_call_state *x, bool (*ready)(struct routing_call_state *x),
-                        int64_t ms, void (*then)(struct routing_call_state *x))
+void routing_wait_until(struct routing_call_state *routing,
+                        bool (*ready)(struct routing_call_state *routing), int64_t ms,
+                        void (*then)(struct routing_call_state *routing))
 {
-    struct node *n = x->call->node;
+    struct node *n = routing->call->node;
     struct federation *f = n->state.federation;
-    if (ready(x) || f->waiting.n >= CALLS_MAX) {
-        then(x);
+    if (ready(routing) || f->waiting.n >= CALLS_MAX) {
+        then(routing);
         return;
     }
-    x->ready = ready;
-    x->then = then;
-    x->place = f->waiting.n;
-    x->timer = (struct loop_timer){ .callback = wake, .context = x };
-    VEC_PUSH(&f->waiting, &n->alloc, x);
-    loop_timer_set(n->loop, &x->timer, loop_now_ms(n->loop) + ms);
-    call_push_work_item(x->call, &x->work, &waiting);
+    routing->ready = ready;
+    routing->then = then;
+    routing->place = f->waiting.n;
+    routing->timer = (struct loop_timer){ .callback = wake, .context = routing };
+    VEC_PUSH(&f->waiting, &n->alloc, routing);
+    loop_timer_set(n->loop, &routing->timer, loop_now_ms(n->loop) + ms);
+    call_push_work_item(routing->call, &routing->work, &waiting);
 }
 
 /* Schedules the calls whose wait is over. They are resumed by a timer and not directly, so that the
@@ -95,19 +96,19 @@ void routing_reject_call(struct call *call, enum err e, const char *format, ...)
     routing_reject_with_text(call, e, arena_take_text(&call->arena, &b));
 }
 
-struct jsonw *json_response_begin(struct call *call, struct json_response *a)
+struct jsonw *json_response_begin(struct call *call, struct json_response *response)
 {
-    buf_open(&a->body, &call->node->alloc);
-    jsonw_open(&a->w, &a->body);
-    jsonw_object(&a->w);
-    return &a->w;
+    buf_open(&response->body, &call->node->alloc);
+    jsonw_open(&response->w, &response->body);
+    jsonw_object(&response->w);
+    return &response->w;
 }
 
-void json_response_send(struct call *call, struct json_response *a)
+void json_response_send(struct call *call, struct json_response *response)
 {
     struct http_answer out;
-    jsonw_object_end(&a->w);
-    http_answer_set_body(&out, 200, "application/json", &a->body, &call->arena);
+    jsonw_object_end(&response->w);
+    http_answer_set_body(&out, 200, "application/json", &response->body, &call->arena);
     call_answer_http(call, &out);
 }
 
@@ -125,7 +126,7 @@ static bool open(struct node *n)
 
 static void tick(struct node *n)
 {
-    routing_update_caught_up_flag(n);
+    routing_note_if_caught_up_with_leader(n);
     forward_reject_incoming_if_partitioned(n);
     flag_overrides_tick(n);
 }

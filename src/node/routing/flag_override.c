@@ -70,12 +70,12 @@ static bool stays_off(struct span definition, const struct kv_version *override,
 
 /* ---- storing an override ---- */
 
-bool flag_override_try_disable_in_local_region(struct routing_call_state *x)
+bool flag_override_try_disable_in_local_region(struct routing_call_state *routing)
 {
-    struct call *call = x->call;
+    struct call *call = routing->call;
     struct node *n = call->node;
     struct rest_call *rest = call->rest;
-    if (!rest || !x->go_on || x->reads || call->from->relayed ||
+    if (!rest || !routing->go_on || routing->reads || call->from->relayed ||
         call_requests_region_quorum(call) || rest->consistency == CONSISTENCY_HOME ||
         call->consistency == CONSISTENCY_HOME || n->machine.level < MACHINE_LEVEL_REGIONS ||
         !rest_request_only_disables_flags(rest, &n->turn))
@@ -84,12 +84,12 @@ bool flag_override_try_disable_in_local_region(struct routing_call_state *x)
     if (region_is_on_standby(n))
         return false;
     rest->override_region = arena_copy(&call->arena, regions_local_name(n->machine.regions));
-    rest->home_was_silent = x->err == ERR_HOME_SILENT;
+    rest->home_was_silent = routing->err == ERR_HOME_SILENT;
     /* Write the override even if the flag is already off here, because the home region may have
      * switched it on meanwhile. */
     rest->consent.keeps_unchanged = true;
-    x->answerer = SPAN_NONE;
-    x->go_on(call);
+    routing->answerer = SPAN_NONE;
+    routing->go_on(call);
     return true;
 }
 
@@ -248,7 +248,7 @@ static void end_override(struct node *n, const struct kv_version *override, stru
     txn_put(&t, keys_prefix(KEYS_PENDING), &empty);
     const struct kv_version *now = stored_flag(n, key);
     if (!now || !is_off_for_everybody(n, now, override))
-        region_raise_lost_flag_override_alarm(n, &t, key, !now);
+        region_add_flag_override_end_alarm_to_txn(n, &t, key, !now);
     struct request r = txn_to_request(&t, true);
     r.author = SPAN("regions");
     if (replica_propose(n, &r, NULL, 0) == ERR_OK)

@@ -106,48 +106,50 @@ struct span forward_build_internal_headers(struct node *n, struct arena *arena)
     return arena_take(arena, &headers);
 }
 
-void forward_request_to_region(struct routing_call_state *x, const struct http_request *r,
+void forward_request_to_region(struct routing_call_state *routing, const struct http_request *r,
                                struct span user, int64_t timeout_ms)
 {
-    struct node *n = x->call->node;
+    struct node *n = routing->call->node;
     struct buf headers;
     /* Do not forward a dry run, because the other region would really make the change. */
-    if (x->call->waiter.dry_run) {
-        call_answer_dry_run(x->call,
+    if (routing->call->waiter.dry_run) {
+        call_answer_dry_run(routing->call,
                             "permissions and state in the region that would make the change", NULL);
         return;
     }
     buf_open(&headers, &n->alloc);
-    put_number(&headers, HOPS_HEADER, x->hops + 1);
+    put_number(&headers, HOPS_HEADER, routing->hops + 1);
     put_number(&headers, AUTH_HEADER, auth_enabled(n->machine.auth));
-    put_number(&headers, "confirm_deletions", x->confirm_deletions);
-    put_header(&headers, SPAN(SESSION_HEADER), session_encode_tokens(&x->session, &x->call->arena));
+    put_number(&headers, "confirm_deletions", routing->confirm_deletions);
+    put_header(&headers, SPAN(SESSION_HEADER),
+               session_encode_tokens(&routing->session, &routing->call->arena));
     /* Put our request ID before the client's headers. The receiver uses the first header of this
      * name, so both regions log the same ID. */
-    put_header(&headers, SPAN(REQUEST_ID_HEADER), call_request_id(x->call));
+    put_header(&headers, SPAN(REQUEST_ID_HEADER), call_request_id(routing->call));
     /* Forward the idempotency key of a GLOBAL_QUORUM request. If the outcome is unknown, the
      * receiving region puts the key in its error message for the client. */
-    if (x->id_key.len && call_requests_region_quorum(x->call))
-        put_header(&headers, SPAN(ID_HEADER), x->id_key);
+    if (routing->id_key.len && call_requests_region_quorum(routing->call))
+        put_header(&headers, SPAN(ID_HEADER), routing->id_key);
     for (size_t i = 0; i < r->header_count; i++)
         if (!is_stripped_header(r->headers[i].name))
             put_header(&headers, r->headers[i].name, r->headers[i].value);
-    struct feed_request request = { .key = span_of(x->id, x->has_id ? sizeof(x->id) : 0),
+    struct feed_request request = { .key = span_of(routing->id,
+                                                   routing->has_id ? sizeof(routing->id) : 0),
                                     .user = user,
                                     .method = r->method,
                                     .path = r->path,
                                     .query = r->query,
                                     .headers = buf_all(&headers),
                                     .body = r->body };
-    x->declined = false;
-    x->forwarding =
-        region_forward_request(n, x->target, x->groups, &request, timeout_ms, on_answer, x);
+    routing->declined = false;
+    routing->forwarding = region_forward_request(n, routing->target, routing->groups, &request,
+                                                 timeout_ms, on_answer, routing);
     n->state.federation->n_forwarded++;
-    if (x->blocks) {
-        x->place = n->state.federation->blocking.n;
-        VEC_PUSH(&n->state.federation->blocking, &n->alloc, x);
+    if (routing->blocks) {
+        routing->place = n->state.federation->blocking.n;
+        VEC_PUSH(&n->state.federation->blocking, &n->alloc, routing);
     }
-    call_push_work_item(x->call, &x->work, &forwarded);
+    call_push_work_item(routing->call, &routing->work, &forwarded);
     buf_close(&headers);
 }
 
@@ -168,14 +170,15 @@ static struct span proven_user(const struct call *call, const struct request *wh
     return proven ? who->author : SPAN_NONE;
 }
 
-void forward_call_to_region(struct routing_call_state *x, struct span region, int64_t timeout_ms,
-                            void (*answered)(struct routing_call_state *x))
+void forward_call_to_region(struct routing_call_state *routing, struct span region,
+                            int64_t timeout_ms,
+                            void (*answered)(struct routing_call_state *routing))
 {
-    const char *level = !region.len                            ? "local"
-                        : call_requests_region_quorum(x->call) ? "global_quorum"
-                                                               : "home";
+    const char *level = !region.len                                  ? "local"
+                        : call_requests_region_quorum(routing->call) ? "global_quorum"
+                                                                     : "home";
     const struct http_header at_home = { SPAN("consistency"), span_text(level) };
-    struct call *call = x->call;
+    struct call *call = routing->call;
     struct node *n = call->node;
     struct request who = { .type = REQUEST_TXN };
     struct http_request r = call->http;
@@ -186,16 +189,16 @@ void forward_call_to_region(struct routing_call_state *x, struct span region, in
                                    .path = span_text(call->method->path),
                                    .headers = &at_home,
                                    .header_count = 1,
-                                   .body = x->message };
-    if (x->conflict.len) {
+                                   .body = routing->message };
+    if (routing->conflict.len) {
         r.method = SPAN(METHOD_RESTORE);
-        r.body = x->conflict;
+        r.body = routing->conflict;
     }
     if (e == ERR_OK && !fits(&r, who.author))
         e = ERR_REQUEST_TOO_LARGE;
     if (e == ERR_OK && n->state.federation->n_forwarded >= CALLS_MAX)
         e = ERR_TOO_MANY_REQUESTS;
-    if (e == ERR_OK && x->hops >= FORWARD_HOPS_MAX)
+    if (e == ERR_OK && routing->hops >= FORWARD_HOPS_MAX)
         e = ERR_REGION_MOVING; /* the regions briefly disagree on which is the key's home */
     if (e != ERR_OK) {
         call_end(call, e);
@@ -207,9 +210,9 @@ void forward_call_to_region(struct routing_call_state *x, struct span region, in
         call_refuse_http(call, e, detail);
         return;
     }
-    x->target = arena_copy(&call->arena, region);
-    x->answered = answered;
-    forward_request_to_region(x, &r, proven_user(call, &who), timeout_ms);
+    routing->target = arena_copy(&call->arena, region);
+    routing->answered = answered;
+    forward_request_to_region(routing, &r, proven_user(call, &who), timeout_ms);
 }
 
 /* Checks that the credential of a forwarded blocking query has not expired or been revoked. The
@@ -291,17 +294,19 @@ void forward_consul_call(struct call *call, struct span region, int64_t wait_ms,
     forward_request_to_region(x, &r, proven_user(call, &who), wait_ms + FORWARD_MS);
 }
 
-void forward_send_response(struct routing_call_state *x)
+void forward_send_response(struct routing_call_state *routing)
 {
     enum { GRPC_CODE_MAX = 16 };
-    struct call *call = x->call;
-    const struct http_answer *a = x->answer;
+    struct call *call = routing->call;
+    const struct http_answer *a = routing->answer;
     int code = a ? a->status - RELAY_GRPC_OK : 0;
-    if (!a && x->err == ERR_HOME_SILENT && call_requests_region_quorum(call)) {
-        routing_reject_call(call, ERR_QUORUM_UNKNOWN, "Idempotency-Key: %.*s", TEXT(x->id_key));
+    if (!a && routing->err == ERR_HOME_SILENT && call_requests_region_quorum(call)) {
+        routing_reject_call(call, ERR_QUORUM_UNKNOWN, "Idempotency-Key: %.*s",
+                            TEXT(routing->id_key));
     } else if (!a) {
-        if (x->err != ERR_REGION_UNREACHABLE || !routing_reject_on_standby(call, x->err))
-            routing_reject_call(call, x->err, "region %.*s", TEXT(x->target));
+        if (routing->err != ERR_REGION_UNREACHABLE ||
+            !routing_reject_on_standby(call, routing->err))
+            routing_reject_call(call, routing->err, "region %.*s", TEXT(routing->target));
     } else if (call->rest ? a->status < 200 || a->status > 599 : code < 0 || code > GRPC_CODE_MAX) {
         call_end(call, ERR_HOME_SILENT);
     } else if (call->rest) {

@@ -71,7 +71,7 @@ static bool awaits_home(const struct routing_call_state *x)
 
 static bool is_ready(struct routing_call_state *x)
 {
-    return !table_is_outdated(x) && !awaits_home(x) && session_is_caught_up(x);
+    return !table_is_outdated(x) && !awaits_home(x) && session_token_needs_no_more_waiting(x);
 }
 
 /* Checks that this region can serve the read with the requested consistency. If not, rejects the
@@ -86,7 +86,7 @@ static bool check(struct routing_call_state *x)
     else if (x->home_in_transit && awaits_home(x))
         call_end(x->call, ERR_REGION_MOVING);
     else
-        return session_check_freshness(x);
+        return session_admit_call_if_region_is_fresh(x);
     return false;
 }
 
@@ -145,7 +145,7 @@ bool routing_defer_read_if_stale(struct call *call, void (*resume)(struct call *
 /* Checks that this region's data is recent enough for an xDS stream. If not, rejects the call and
  * returns false. It does not wait for the region to catch up, because xDS clients reconnect by
  * themselves. */
-bool routing_check_stream_staleness(struct call *call)
+bool routing_admit_stream_if_fresh(struct call *call)
 {
     if (!demands_consistency(call) || !routing_is_authenticated(call))
         return true;
@@ -224,7 +224,7 @@ bool routing_defer_rest_read_if_stale(struct call *call, void (*resume)(struct c
     return true;
 }
 
-bool routing_check_subscription_staleness(struct call *call)
+bool routing_admit_subscription_if_fresh(struct call *call)
 {
     struct routing_call_state *x = call->regional;
     if (!x || !x->local_read)

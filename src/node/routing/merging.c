@@ -114,7 +114,7 @@ static void submit(struct merging *m, struct span url)
 static bool should_merge(const struct node *n, const struct region_prefix_rule *rule)
 {
     return rule->webhook.len &&
-           regions_local_is_group_coordinator(n->machine.regions, rule->group) &&
+           regions_local_region_is_first_in_group(n->machine.regions, rule->group) &&
            region_get_key_placement(n->machine.regions, rule->prefix).may == REGION_WRITABLE &&
            !region_is_catching_up(n->machine.region, rule->group);
 }

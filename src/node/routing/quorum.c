@@ -25,7 +25,7 @@ static bool concerns_users_or_roles(const struct request *r)
            (r->type >= REQUEST_USER_GET && r->type <= REQUEST_ROLE_LIST);
 }
 
-bool quorum_applies_to_request(const struct request *r)
+bool region_quorum_applies_to_request_type(const struct request *r)
 {
     return r->type == REQUEST_RANGE || r->type == REQUEST_PUT || r->type == REQUEST_DELETE ||
            r->type == REQUEST_TXN || concerns_users_or_roles(r);
@@ -58,11 +58,11 @@ static struct region_quorum_requirement need_of(const struct routing_call_state 
     return need;
 }
 
-void quorum_set_requirement_for_request(struct routing_call_state *x, const struct request *r)
+void quorum_set_requirement_for_request(struct routing_call_state *routing, const struct request *r)
 {
-    const struct rest_call *c = x->call->rest;
-    if (call_requests_region_quorum(x->call) && x->groups)
-        x->need = need_of(x, r ? r : rest_needs_home_region(c) ? NULL : &c->request);
+    const struct rest_call *c = routing->call->rest;
+    if (call_requests_region_quorum(routing->call) && routing->groups)
+        routing->need = need_of(routing, r ? r : rest_needs_home_region(c) ? NULL : &c->request);
 }
 
 static void release_quorum(struct call *call)
@@ -87,7 +87,8 @@ static bool repeats_lost_write(const struct routing_call_state *x)
     int repeated =
         call->rest ? err_http(ERR_REGION_REPEATED) : RELAY_GRPC_OK + err_grpc(ERR_REGION_REPEATED);
     return x->has_id && x->answer->status == repeated &&
-           region_request_may_have_conflicted(call->node->machine.region, x->id, &call->node->turn);
+           region_request_may_have_lost_a_write(call->node->machine.region, x->id,
+                                                &call->node->turn);
 }
 
 /* True if the call's key has moved out of the replication group `group`, so that a majority of that
@@ -160,13 +161,13 @@ static void on_quorum_step(void *context, enum region_quorum_step step)
         conclude(context, step);
 }
 
-void quorum_begin_request(struct routing_call_state *x)
+void quorum_begin_request(struct routing_call_state *routing)
 {
     static const struct work_ops ops = { .gone = release_quorum };
-    struct call *call = x->call;
+    struct call *call = routing->call;
     struct node *n = call->node;
     const struct region_table *t = regions_current_table(n->machine.regions);
-    if (!t || !x->groups || x->groups & (x->groups - 1)) {
+    if (!t || !routing->groups || routing->groups & (routing->groups - 1)) {
         call_end(call, ERR_QUORUM_KEYS);
         return;
     }
@@ -179,16 +180,17 @@ void quorum_begin_request(struct routing_call_state *x)
         call_end(call, ERR_TOO_MANY_REQUESTS);
         return;
     }
-    uint32_t group = t->groups[__builtin_ctz(x->groups)].id;
-    if (prefix_left_group(x, group)) {
+    uint32_t group = t->groups[__builtin_ctz(routing->groups)].id;
+    if (prefix_left_group(routing, group)) {
         routing_reject_call(call, ERR_QUORUM_UNREACHABLE, "the prefix's regions are changing");
         return;
     }
     n->state.federation->n_forwarded++;
-    x->quorum = ARENA_NEW(&call->arena, struct quorum_call);
-    x->quorum->group = group;
-    x->quorum->cut = t->cut;
-    x->quorum->rounds = region_quorum_request_open(
-        n, group, x->need, x->has_id && !x->reads ? x->id : NULL, on_quorum_step, x);
-    call_push_work_item(call, &x->quorum->work, &ops);
+    routing->quorum = ARENA_NEW(&call->arena, struct quorum_call);
+    routing->quorum->group = group;
+    routing->quorum->cut = t->cut;
+    routing->quorum->rounds = region_quorum_request_open(
+        n, group, routing->need, routing->has_id && !routing->reads ? routing->id : NULL,
+        on_quorum_step, routing);
+    call_push_work_item(call, &routing->quorum->work, &ops);
 }

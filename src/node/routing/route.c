@@ -80,7 +80,7 @@ static void run_here(struct routing_call_state *x)
         quorum_begin_request(x);
     else if (revision)
         routing_reject_call(x->call, ERR_REGION_REPEATED, "revision %lld", (long long)revision);
-    else if (!reject_write_on_standby(x) && session_check_freshness(x))
+    else if (!reject_write_on_standby(x) && session_admit_call_if_region_is_fresh(x))
         x->go_on(x->call);
 }
 
@@ -90,8 +90,8 @@ static void on_home_response(struct routing_call_state *x)
 {
     if ((!x->answer || x->answer->status == 503) && flag_override_try_disable_in_local_region(x))
         return;
-    routing_wait_until(x, session_is_caught_up, x->answer && !x->reads ? SESSION_WAIT_MS : 0,
-                       forward_send_response);
+    routing_wait_until(x, session_token_needs_no_more_waiting,
+                       x->answer && !x->reads ? SESSION_WAIT_MS : 0, forward_send_response);
 }
 
 static bool is_moving(const struct routing_call_state *x)
@@ -161,7 +161,7 @@ static void route(struct routing_call_state *x)
     else if (!x->go_on || forwards)
         forward_home(x, place.home, is_long ? FORWARD_LONG_MS : FORWARD_MS);
     else
-        routing_wait_until(x, session_is_caught_up, SESSION_WAIT_MS, run_here);
+        routing_wait_until(x, session_token_needs_no_more_waiting, SESSION_WAIT_MS, run_here);
 }
 
 bool routing_is_authenticated(struct call *call)
@@ -265,7 +265,7 @@ static bool shed(struct call *call)
         region_health_status(n, regions_local_name(n->machine.regions)).health !=
             REGION_IS_DEGRADED)
         return false;
-    if (!rest_should_shed_request(call->rest))
+    if (!rest_degraded_region_rejects_request(call->rest))
         return false;
     n->metrics.region_shed++;
     call->retry_ms = SHED_RETRY_MS;
@@ -404,7 +404,7 @@ static bool needs_routing(const struct call *call, const struct request *r)
 {
     if (call->regional && call->regional->go_on) /* already routed */
         return false;
-    return (quorum_applies_to_request(r) || wants_global_lock(call, r)) &&
+    return (region_quorum_applies_to_request_type(r) || wants_global_lock(call, r)) &&
            (call->node->machine.regions || call_has_session_token(call) ||
             read_barrier_may_be_needed(call));
 }
@@ -572,7 +572,7 @@ static bool on_propose_shared(struct call *call, struct request *r)
      * limit. */
     bool steps = e == ERR_REGION_MANY && r->type == REQUEST_DELETE;
     v.deletions = steps ? count_range(call, &r->del) : v.deletions;
-    if ((e == ERR_OK || steps) && !mass_delete_guard_allows(x, r->author, &v))
+    if ((e == ERR_OK || steps) && !mass_delete_guard_admit_or_reject(x, r->author, &v))
         return true;
     if (e != ERR_OK) {
         if (!routing_delegate_write_to_home_region(call, r) && !on_home_moved(call, e))
@@ -604,7 +604,7 @@ static bool reject_mass_deletion(struct call *call, size_t count)
     };
     struct request who = { .type = REQUEST_TXN };
     return v.group && login_set_request_author(call, &who) == ERR_OK &&
-           !mass_delete_guard_allows(routing_get_call_state(call), who.author, &v);
+           !mass_delete_guard_admit_or_reject(routing_get_call_state(call), who.author, &v);
 }
 
 const struct regional_hooks federation_hooks = { .head = on_head,
@@ -612,8 +612,8 @@ const struct regional_hooks federation_hooks = { .head = on_head,
                                                  .message = on_message,
                                                  .local_read = routing_defer_read_if_stale,
                                                  .may_subscribe =
-                                                     routing_check_subscription_staleness,
-                                                 .may_stream = routing_check_stream_staleness,
+                                                     routing_admit_subscription_if_fresh,
+                                                 .may_stream = routing_admit_stream_if_fresh,
                                                  .push_token = session_token_for_configs_and_flags,
                                                  .propose = on_propose,
                                                  .moved = on_home_moved,
@@ -622,6 +622,7 @@ const struct regional_hooks federation_hooks = { .head = on_head,
                                                  .catch_up = routing_catch_up_with_home,
                                                  .overrides = flag_override_validate_write,
                                                  .consul = forward_consul_call,
-                                                 .distrusts = region_auth_is_stale,
-                                                 .may_lack_writes = region_may_lack_quorum_writes,
+                                                 .distrusts = region_must_distrust_replicated_users,
+                                                 .may_lack_writes =
+                                                     region_may_lack_previous_home_writes,
                                                  .headers = session_build_headers };

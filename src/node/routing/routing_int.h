@@ -126,8 +126,9 @@ struct routing_call_state {
 struct routing_call_state *routing_get_call_state(struct call *call);
 /* Calls the callback `then` once `ready` returns true, or after `ms` milliseconds. Calls it
  * synchronously if no wait is needed. */
-void routing_wait_until(struct routing_call_state *x, bool (*ready)(struct routing_call_state *x),
-                        int64_t ms, void (*then)(struct routing_call_state *x));
+void routing_wait_until(struct routing_call_state *routing,
+                        bool (*ready)(struct routing_call_state *routing), int64_t ms,
+                        void (*then)(struct routing_call_state *routing));
 /* Ends a call of any API with the error's text, followed by the formatted detail in parentheses. */
 __attribute__((format(printf, 3, 4))) void routing_reject_call(struct call *call, enum err e,
                                                                const char *format, ...);
@@ -138,8 +139,8 @@ struct json_response {
     struct buf body;
     struct jsonw w;
 };
-struct jsonw *json_response_begin(struct call *call, struct json_response *a);
-void json_response_send(struct call *call, struct json_response *a);
+struct jsonw *json_response_begin(struct call *call, struct json_response *response);
+void json_response_send(struct call *call, struct json_response *response);
 
 /* ---- route.c ---- */
 
@@ -155,8 +156,8 @@ bool routing_reject_on_standby(struct call *call, enum err e);
 bool routing_defer_read_if_stale(struct call *call, void (*resume)(struct call *call));
 bool routing_defer_rest_read_if_stale(struct call *call, void (*resume)(struct call *call));
 bool routing_defer_watch_if_stale(struct call *call, const struct request *r, struct span message);
-bool routing_check_subscription_staleness(struct call *call); /* false if it rejected the call */
-bool routing_check_stream_staleness(struct call *call);       /* false if it rejected the call */
+bool routing_admit_subscription_if_fresh(struct call *call); /* false if it rejected the call */
+bool routing_admit_stream_if_fresh(struct call *call);       /* false if it rejected the call */
 
 /* ---- barrier.c ---- */
 
@@ -168,7 +169,7 @@ bool read_barrier_may_be_needed(const struct call *call);
 bool read_barrier_wait_if_needed(const struct routing_call_state *routing,
                                  void (*resume)(struct call *call));
 /* Sets federation.caught_up once this member has caught up with its leader after loading state. */
-void routing_update_caught_up_flag(struct node *n);
+void routing_note_if_caught_up_with_leader(struct node *n);
 void read_barrier_on_state_machine_dropped(struct node *n);
 
 /* ---- session.c ---- */
@@ -187,27 +188,30 @@ bool session_reject_token_if_not_federated(struct call *call);
  * until the state changes. */
 struct span session_token_for_configs_and_flags(struct node *n);
 /* Records that the call accesses the replication groups of this key or range. */
-void session_record_accessed_key_range(struct routing_call_state *x, struct span key,
+void session_record_accessed_key_range(struct routing_call_state *routing, struct span key,
                                        struct span range_end);
-void session_record_keys_accessed_by_request(struct routing_call_state *x, const struct request *r);
+void session_record_keys_accessed_by_request(struct routing_call_state *routing,
+                                             const struct request *r);
 /* True if the call need not wait for its session token. Either this region has applied all that the
  * session has seen in the accessed replication groups, or it has left one of those groups and will
  * never catch up. */
-bool session_is_caught_up(struct routing_call_state *x);
+bool session_token_needs_no_more_waiting(struct routing_call_state *routing);
 /* Returns false, and rejects the call, if this region cannot satisfy its session or
  * max_staleness_ms. */
-bool session_check_freshness(struct routing_call_state *x);
+bool session_admit_call_if_region_is_fresh(struct routing_call_state *routing);
 size_t session_build_headers(struct call *call, struct http_header *out);
 
 /* ---- forward.c ---- */
 
-/* Sends a request to x->target. x->answered is called later, with x->answer or x->err set. */
-void forward_request_to_region(struct routing_call_state *x, const struct http_request *r,
+/* Sends a request to routing->target. routing->answered is called later, with routing->answer or
+ * routing->err set. */
+void forward_request_to_region(struct routing_call_state *routing, const struct http_request *r,
                                struct span user, int64_t timeout_ms);
 /* Forwards the client's request to `region`, on behalf of the authenticated caller. Rejects the
  * call if it cannot be forwarded. */
-void forward_call_to_region(struct routing_call_state *x, struct span region, int64_t timeout_ms,
-                            void (*answered)(struct routing_call_state *x));
+void forward_call_to_region(struct routing_call_state *routing, struct span region,
+                            int64_t timeout_ms,
+                            void (*answered)(struct routing_call_state *routing));
 void forward_consul_call(struct call *call, struct span region, int64_t wait_ms,
                          void (*done)(struct call *call, enum err e, const struct http_answer *a));
 /* Ends the forwarded blocking queries whose credential is no longer valid. */
@@ -216,7 +220,7 @@ void forward_reauthorize_blocking_queries(struct node *n);
  * client. */
 struct span forward_build_internal_headers(struct node *n, struct arena *arena);
 void forward_send_response(
-    struct routing_call_state *x); /* sends the response or the error to the client */
+    struct routing_call_state *routing); /* sends the response or the error to the client */
 void forward_handle_incoming_request(struct node *n, struct region_caller caller, struct span from,
                                      const struct feed_request *r);
 void forward_abort_all_incoming(struct node *n);
@@ -228,10 +232,10 @@ void forward_reject_incoming_if_partitioned(struct node *n);
 
 bool call_requests_region_quorum(const struct call *call);
 /* true for requests on keys, users or roles */
-bool quorum_applies_to_request(const struct request *r);
-void quorum_set_requirement_for_request(struct routing_call_state *x,
+bool region_quorum_applies_to_request_type(const struct request *r);
+void quorum_set_requirement_for_request(struct routing_call_state *routing,
                                         const struct request *r); /* r is NULL for a REST call */
-void quorum_begin_request(struct routing_call_state *x);
+void quorum_begin_request(struct routing_call_state *routing);
 
 /* ---- catch_up.c ---- */
 
@@ -248,7 +252,7 @@ struct span routing_encode_delegated_write(struct call *call, const struct reque
 
 /* Called when a call's home region is unavailable. If the call switches flags off, runs it in this
  * region and returns true. */
-bool flag_override_try_disable_in_local_region(struct routing_call_state *x);
+bool flag_override_try_disable_in_local_region(struct routing_call_state *routing);
 enum err flag_override_validate_write(struct call *call, const struct request *r) MUST_CHECK;
 /* Authorizes and validates the write of a call that flag_override_try_disable_in_local_region has
  * accepted, and changes it to write region-local flag overrides. */
@@ -264,8 +268,8 @@ bool conflict_webhook_url_is_allowed(struct span webhook, struct arena *arena);
 
 /* ---- deletions.c ---- */
 
-bool mass_delete_guard_allows(struct routing_call_state *x, struct span user,
-                              const struct region_verdict *v);
+bool mass_delete_guard_admit_or_reject(struct routing_call_state *routing, struct span user,
+                                       const struct region_verdict *verdict);
 void mass_delete_guard_close(struct node *n);
 
 /* ---- admin.c, status.c, traffic.c, conflicts.c: REST handlers ---- */
@@ -280,11 +284,13 @@ void conflicts_handle_request(struct call *call);
 
 struct txn;
 /* Returns the conflict's store key. For a transit key's archive entry, returns that of the key. */
-struct span conflict_ring_key(const struct region_conflict *c, struct arena *arena);
-/* Returns `value`, the value to restore. For a transit key, the result keeps the current key's
- * min_available_version if that is lower, because versions below it can never decrypt again. */
-struct span conflict_keep_versions_available(struct call *call, const struct region_conflict *c,
-                                             struct span value);
+struct span conflict_get_keyring_store_key(const struct region_conflict *c, struct arena *arena);
+/* Returns `restored_value`, the value to restore. For a transit key, the result keeps the current
+ * key's min_available_version if that is lower, because versions below it can never decrypt
+ * again. */
+struct span conflict_preserve_min_transit_key_version(struct call *call,
+                                                      const struct region_conflict *c,
+                                                      struct span restored_value);
 /* True if the conflict's store key currently holds a key ring (a set of encryption keys), which
  * restoring the conflict must not overwrite. */
 bool conflict_key_is_keyring(struct call *call, const struct region_conflict *c);
@@ -305,5 +311,6 @@ bool conflict_archive_encryption_keys(struct call *call, const struct region_con
 /* A page of conflicts ends once it has reached this size. */
 enum { CONFLICTS_PAGE_BYTES_MAX = 4 << 20 };
 /* Sends a conflicts request to the other regions after it has run here, and then responds to the
- * client. `body` is this region's response, or empty if this region does not have the conflict. */
-void conflicts_query_other_regions(struct call *call, struct span body);
+ * client. `local_response` is this region's response, or empty if this region does not have the
+ * conflict. */
+void conflicts_fan_out_request_to_regions(struct call *call, struct span local_response);

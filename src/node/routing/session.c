@@ -120,21 +120,21 @@ static void track_prefix_in_range(struct routing_call_state *x, struct span pref
         track_one_key(x, prefix);
 }
 
-void session_record_accessed_key_range(struct routing_call_state *x, struct span key,
+void session_record_accessed_key_range(struct routing_call_state *routing, struct span key,
                                        struct span range_end)
 {
-    const struct region_table *t = table_of(x);
-    if (track_one_key(x, key) && !x->key.len)
-        x->key = arena_copy(&x->call->arena, key);
+    const struct region_table *t = table_of(routing);
+    if (track_one_key(routing, key) && !routing->key.len)
+        routing->key = arena_copy(&routing->call->arena, key);
     if (!t || !range_end.len)
         return;
     for (size_t i = 0; i < t->n_rules; i++)
-        track_prefix_in_range(x, t->rules[i].prefix, key, range_end);
+        track_prefix_in_range(routing, t->rules[i].prefix, key, range_end);
     /* Some reserved prefixes under "confman/" are shared between regions and others are not, so
      * track each shared one separately. */
     for (size_t i = 0; span_starts(key, SPAN("confman/")) && i < KEYS_COUNT; i++)
         if (keys_rows[i].region != KEYS_REGION_LOCAL)
-            track_prefix_in_range(x, keys_rows[i].prefix, key, range_end);
+            track_prefix_in_range(routing, keys_rows[i].prefix, key, range_end);
 }
 
 static void touch_txn(struct routing_call_state *x, const struct kv_txn *t)
@@ -154,19 +154,20 @@ static void touch_txn(struct routing_call_state *x, const struct kv_txn *t)
         session_record_accessed_key_range(x, t->compares[i].key, t->compares[i].range_end);
 }
 
-void session_record_keys_accessed_by_request(struct routing_call_state *x, const struct request *r)
+void session_record_keys_accessed_by_request(struct routing_call_state *routing,
+                                             const struct request *r)
 {
     if (r->type == REQUEST_RANGE)
-        session_record_accessed_key_range(x, r->range.key, r->range.range_end);
+        session_record_accessed_key_range(routing, r->range.key, r->range.range_end);
     else if (r->type == REQUEST_PUT)
-        session_record_accessed_key_range(x, r->put.key, SPAN_NONE);
+        session_record_accessed_key_range(routing, r->put.key, SPAN_NONE);
     else if (r->type == REQUEST_DELETE)
-        session_record_accessed_key_range(x, r->del.key, r->del.range_end);
+        session_record_accessed_key_range(routing, r->del.key, r->del.range_end);
     else if (r->type == REQUEST_TXN)
-        touch_txn(x, &r->txn);
+        touch_txn(routing, &r->txn);
     else if (request_changes_users_or_roles(r->type) ||
              (r->type >= REQUEST_USER_GET && r->type <= REQUEST_ROLE_LIST))
-        session_record_accessed_key_range(x, HOME_KEY, SPAN_NONE);
+        session_record_accessed_key_range(routing, HOME_KEY, SPAN_NONE);
 }
 
 /* ---- session tokens ---- */
@@ -199,15 +200,15 @@ static enum err coverage(const struct routing_call_state *x)
         for (size_t k = 0; k < t->seen.n; k++)
             if (region_vector_get(region_applied_version_vector(s, t->group),
                                   t->seen.items[k].origin) <
-                region_resolve_dependency_record_number(s, t->group, t->seen.items[k]))
+                region_record_number_needed_by_dependency(s, t->group, t->seen.items[k]))
                 return ERR_SESSION_NOT_READY;
     }
     return ERR_OK;
 }
 
-bool session_is_caught_up(struct routing_call_state *x)
+bool session_token_needs_no_more_waiting(struct routing_call_state *routing)
 {
-    enum err e = cluster_can_serve_reads(x->call->node) ? coverage(x) : ERR_UNHEALTHY;
+    enum err e = cluster_can_serve_reads(routing->call->node) ? coverage(routing) : ERR_UNHEALTHY;
     return e == ERR_OK || e == ERR_REGION_ABSENT;
 }
 
@@ -299,19 +300,19 @@ static bool reject_without_authority(struct routing_call_state *x, bool bounded)
     return true;
 }
 
-bool session_check_freshness(struct routing_call_state *x)
+bool session_admit_call_if_region_is_fresh(struct routing_call_state *routing)
 {
-    struct call *call = x->call;
+    struct call *call = routing->call;
     struct span worst = SPAN_NONE;
-    enum err e = cluster_can_serve_reads(call->node) ? coverage(x) : ERR_UNHEALTHY;
-    uint64_t lost = e == ERR_OK ? drop_lost(x) : 0;
-    bool bounded = x->reads && (call->bounded || call->staleness_ms);
-    int64_t age = bounded ? staleness_ms(x, SPAN_NONE, &worst) : 0;
+    enum err e = cluster_can_serve_reads(call->node) ? coverage(routing) : ERR_UNHEALTHY;
+    uint64_t lost = e == ERR_OK ? drop_lost(routing) : 0;
+    bool bounded = routing->reads && (call->bounded || call->staleness_ms);
+    int64_t age = bounded ? staleness_ms(routing, SPAN_NONE, &worst) : 0;
     if (e != ERR_OK)
         call_end(call, e);
-    else if (has_abandoned_copy(x, bounded))
+    else if (has_abandoned_copy(routing, bounded))
         call_end(call, ERR_REGION_ABSENT);
-    else if (misses_home(x))
+    else if (misses_home(routing))
         routing_reject_call(call, ERR_BAD_REQUEST,
                             "this request cannot be forwarded to the home of its keys: send it "
                             "there, or use another consistency level");
@@ -322,7 +323,7 @@ bool session_check_freshness(struct routing_call_state *x)
     else if (age > call->staleness_ms && !region_is_on_standby(call->node))
         routing_reject_call(call, ERR_REGION_STALE, "writes of %.*s may be missing for %lld ms",
                             TEXT(worst), (long long)age);
-    else if (!reject_without_authority(x, bounded))
+    else if (!reject_without_authority(routing, bounded))
         return true;
     call->node->metrics.region_sessions_refused++;
     return false;

@@ -47,7 +47,7 @@ void routing_handle_geodns_explain(struct call *call)
     struct catalog_region_choice best = catalog_choose_region(&wish, found.regions, found.n);
     struct jsonw *w = json_response_begin(call, &a);
     jsonw_put_text(w, "region", best.fit < CATALOG_FIT_EMPTY ? best.region : SPAN_NONE);
-    jsonw_put_number(w, "line", geo_find_map_line_number(map, address));
+    jsonw_put_number(w, "line", geo_find_map_line_number_for_address(map, address));
     jsonw_put_number(w, "scope", found.bits - (geo_is_ipv4(address) ? GEO_IPV4_BITS : 0));
     jsonw_put_array(w, "candidates");
     for (size_t i = 0; i < found.n; i++) {

@@ -150,7 +150,7 @@ static struct span find_author(struct search *s, struct span key, struct secret_
             break;
     }
     const struct kv_version *first = writes[i - 1];
-    bool known = i < n || timeline_write_added_secret_version(kv, first, scratch);
+    bool known = i < n || timeline_did_write_add_secret_version(kv, first, scratch);
     return known ? kv_author(kv, first) : SPAN_NONE;
 }
 
@@ -184,7 +184,7 @@ static void visit_key(struct search *s, const struct kv_version *v, struct span 
     item.scope = span_cut(&item.name, '/');
     bool matches = contains(s, item.name) || matches_secret_reference(s, position, item.scope);
     if (!item.name.len || (!matches && s->kind != SEARCH_FLAG) ||
-        !call_is_item_allowed(&s->request, call_acl_resource_for_key(CALL_READ, kv_key(v))))
+        !call_may_access_list_item(&s->request, call_acl_resource_for_key(CALL_READ, kv_key(v))))
         return;
     if (s->kind == SEARCH_FLAG)
         matches = read_flag(s, kv_value(v), &item) || matches;

@@ -29,13 +29,13 @@ static const char *try_key_service(struct node *n, const struct secret_seal *con
     return matches ? NULL : "the key service returned another key";
 }
 
-const char *seal_verify_join_info(struct node *n, struct span description)
+const char *seal_test_unseal_before_joining(struct node *n, struct span seal_info)
 {
     const struct seal *s = seal_of(n);
     struct secret_seal config;
     struct buf b;
     buf_open(&b, &n->alloc);
-    bool decoded = base64_decode(description, false, &b);
+    bool decoded = base64_decode(seal_info, false, &b);
     struct span all = arena_take(&n->turn, &b);
     if (!decoded || all.len < CIPHER_ID)
         return "its description cannot be decoded";

@@ -293,7 +293,7 @@ static bool may_follow_key_file(const struct call *call)
 {
     const struct secret_ask *a = call->rest ? call->rest->secret : NULL;
     return !secrets_cluster_is_federated(call->node) ||
-           (replica_in_home_region(call->node) && a && a->verb == SECRET_ROTATE);
+           (replica_is_in_config_home_region(call->node) && a && a->verb == SECRET_ROTATE);
 }
 
 bool seal_has_new_key_file(struct node *n)

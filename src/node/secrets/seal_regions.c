@@ -52,7 +52,7 @@ const struct kv_version *seal_find_config(struct node *n)
 void seal_replicate_config(struct node *n, struct txn *t, const uint8_t *id, struct span config)
 {
     struct buf b;
-    if (!key_archive_is_enabled(n) || !replica_in_home_region(n))
+    if (!key_archive_is_enabled(n) || !replica_is_in_config_home_region(n))
         return;
     buf_open(&b, &n->alloc);
     buf_span(&b, config);

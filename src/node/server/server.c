@@ -131,16 +131,16 @@ static bool on_iteration(void *context)
 {
     struct node *n = context;
     if (n->state.server->joining) {
-        if (replica_poll_join(n))
+        if (replica_poll_whether_join_is_done(n))
             on_joined(n);
         return !n->state.server->joining;
     }
     n->metrics.turns++;
-    bool more = subsystems_end_iteration(n);
+    bool more = subsystems_on_loop_iteration_end(n);
     arena_reset(&n->turn);
     if (replica_cluster(n)->handing_over && !n->state.stopping && !replica_is_leader(n))
         begin_stop(n);
-    if (n->state.stopping && !replica_has_pending_entries(n) && conn_count(n) == 0)
+    if (n->state.stopping && !replica_has_unapplied_proposals(n) && conn_count(n) == 0)
         loop_stop(n->loop);
     return more || n->state.again;
 }
@@ -262,7 +262,7 @@ struct node *node_open(const struct params *p, uint32_t segment_bytes)
     struct node *n = server_open_subsystems(p);
     if (!n)
         return NULL;
-    replica_configure(n, segment_bytes, on_banned);
+    replica_set_segment_size_and_ban_callback(n, segment_bytes, on_banned);
     return start_node(n) ? n : NULL;
 }
 
@@ -315,7 +315,7 @@ static int run(struct params *p)
 {
     process_keep_memory();
     int signals = process_open_signalfd(); /* stays open until the process exits */
-    if (!data_dir_convert_for_startup(p))
+    if (!data_dir_force_new_cluster_or_convert_etcd(p))
         return 1;
     /* a crash may have left the directory without an identity till now */
     test_copy_disable_production_settings(p);

@@ -69,7 +69,7 @@ static bool read_ranges(struct node *n, struct catch_up *c)
     return true;
 }
 
-bool catch_up_lagging_watchers(struct node *n, struct catch_up *c)
+bool catch_up_lagging_watchers_step(struct node *n, struct catch_up *c)
 {
     bool more;
     if (watch_has_no_catch_up_work(c->hub))

@@ -27,4 +27,4 @@ struct catch_up {
 
 /* Sends history to lagging watchers until the time budget is used up. Returns true if more work is
  * ready. */
-bool catch_up_lagging_watchers(struct node *n, struct catch_up *c);
+bool catch_up_lagging_watchers_step(struct node *n, struct catch_up *c);

@@ -54,7 +54,7 @@ static bool may_read_config(void *context, struct span name)
     struct config_poll *p = context;
     struct arena scratch;
     arena_open_small(&scratch, p->arena.alloc);
-    bool allowed = call_is_item_allowed(
+    bool allowed = call_may_access_list_item(
         &p->request, call_acl_resource_for_key(CALL_READ, find_effective_key(p, name, &scratch)));
     arena_close(&scratch);
     return allowed;
@@ -95,7 +95,7 @@ static enum err describe(struct call_request *request)
         all[i] = p->exact ? call_acl_resource_for_key(CALL_READ,
                                                       find_effective_key(p, p->text, &p->arena))
                           : prefix_resource(p, p->levels[i]);
-    if (replica_is_stalled(n) && !request->call->bounded)
+    if (replica_is_stuck_applying_entries(n) && !request->call->bounded)
         return ERR_UNHEALTHY;
     return region_require_complete_config_replica(n->machine.region);
 }
@@ -237,7 +237,7 @@ static void run(struct call_request *request)
                                     .user = request->user };
     struct resolved_view_reader r;
     stop_waiting(p);
-    resolved_view_reader_open(&r, &query, resolved_views_get_hash_keys(request->call->node));
+    resolved_view_reader_open(&r, &query, resolved_views_get_hash_seeds(request->call->node));
     if (r.pending && query.waited_ms < PENDING_MAX_MS) {
         p->pending_since_ms = now_ms - query.waited_ms;
         call_suspend(request, PENDING_RETRY_MS);

@@ -71,7 +71,8 @@ static void hide_unreadable_error(struct gathering *g, struct delivery_item *ite
     if (!item->error.len)
         return;
     struct push_range keys = deliveries_get_key_range(&own, &g->call->arena);
-    if (!call_is_item_allowed(&g->request, (struct call_resource){ CALL_READ, keys.key, keys.end }))
+    if (!call_may_access_list_item(&g->request,
+                                   (struct call_resource){ CALL_READ, keys.key, keys.end }))
         item->error = SPAN(CLIENT_ERROR_HIDDEN);
 }
 
@@ -91,7 +92,7 @@ static void respond(struct gathering *g)
             hide_unreadable_error(g, &page.entries[i].items[k]);
     page.filtered = call->rest->deliveries->reader.len > 0;
     rest_respond_deliveries(&page, g->members, g->n, kv_revision(n->machine.kv), &call->arena, &a);
-    call_detach_request(&g->request);
+    call_detach_request_without_response(&g->request);
     call_answer_http(call, &a);
 }
 
@@ -201,7 +202,7 @@ static void end_gathering(struct call_request *request)
 
 static void refused(struct call_request *request, enum err e)
 {
-    call_detach_request(request);
+    call_detach_request_without_response(request);
     call_end(request->call, e);
 }
 

@@ -29,7 +29,7 @@ static bool split_range(const struct kv_op *op, struct span *environment, struct
 {
     if (op->type != KV_OP_RANGE || !span_starts(op->range.key, keys_prefix(KEYS_CONFIG)))
         return false;
-    rollout_split_key(op->range.key, environment, prefix);
+    rollout_parse_key_environment_and_name(op->range.key, environment, prefix);
     return true;
 }
 

@@ -527,7 +527,7 @@ static void resume_waiting(struct resolved_views *x)
     }
 }
 
-bool resolved_views_send_due_updates(struct node *n)
+bool resolved_views_send_updates_step(struct node *n)
 {
     struct resolved_views *x = views_of(n);
     if (!x->n_subscribers && !x->n_requests)
@@ -641,18 +641,19 @@ void resolved_views_tick(struct node *n)
     for (struct ring *r = x->current.next, *next; r != &x->current; r = next) {
         struct snapshot *s = r->owner;
         next = r->next;
-        if ((s->expires_ms && s->expires_ms <= loop_now_ms(n->loop)) || replica_is_stalled(n))
+        if ((s->expires_ms && s->expires_ms <= loop_now_ms(n->loop)) ||
+            replica_is_stuck_applying_entries(n))
             snapshot_outdate(x, s);
     }
 }
 
-void resolved_views_force_subscriber_update(struct subscription *u)
+void resolved_views_force_subscriber_update(struct subscription *subscription)
 {
-    u->resolved->forced = true;
-    mark_due(views_of(u->stream->call->node), u->resolved);
+    subscription->resolved->forced = true;
+    mark_due(views_of(subscription->stream->call->node), subscription->resolved);
 }
 
-void resolved_views_flush_after_flag_update(struct push_stream *s)
+void resolved_views_mark_stream_subscribers_due(struct push_stream *s)
 {
     for (struct subscription *u = s->first; u; u = u->sibling) {
         if (!u->resolved)
@@ -662,9 +663,9 @@ void resolved_views_flush_after_flag_update(struct push_stream *s)
     }
 }
 
-bool subscription_needs_resolved_view(const struct subscription *u)
+bool subscription_needs_resolved_view(const struct subscription *subscription)
 {
-    return u->resolved && !ring_is_alone(&u->resolved->queue);
+    return subscription->resolved && !ring_is_alone(&subscription->resolved->queue);
 }
 
 bool resolved_views_has_waiting_clients(const struct node *n)
@@ -705,25 +706,25 @@ static void free_subscriber(struct resolved_views *x, struct resolved_subscriber
     mem_free(&x->node->alloc, v, sizeof(*v));
 }
 
-void resolved_views_end_long_poll(struct node *n, struct resolved_subscriber *v)
+void resolved_views_end_long_poll(struct node *n, struct resolved_subscriber *subscriber)
 {
-    CHECK(v->request && views_of(n)->n_requests > 0);
-    free_subscriber(views_of(n), v);
+    CHECK(subscriber->request && views_of(n)->n_requests > 0);
+    free_subscriber(views_of(n), subscriber);
     views_of(n)->n_requests--;
 }
 
-const struct resolved_hash_keys *resolved_views_get_hash_keys(const struct node *n)
+const struct resolved_hash_keys *resolved_views_get_hash_seeds(const struct node *n)
 {
     return &views_of(n)->keys;
 }
 
 /* ---- lifecycle ---- */
 
-void resolved_views_subscribe(struct subscription *u, const struct push_message *m)
+void resolved_views_subscribe(struct subscription *subscription, const struct push_message *m)
 {
-    struct node *n = u->stream->call->node;
-    struct resolved_subscriber *v = u->resolved = mem_zero(&n->alloc, sizeof(*v));
-    v->subscription = u;
+    struct node *n = subscription->stream->call->node;
+    struct resolved_subscriber *v = subscription->resolved = mem_zero(&n->alloc, sizeof(*v));
+    v->subscription = subscription;
     v->runs = m->runs;
     v->since_ms = loop_now_ms(n->loop);
     v->barrier = replica_cluster(n)->alone ? 0 : read_barrier_request(n);
@@ -731,25 +732,26 @@ void resolved_views_subscribe(struct subscription *u, const struct push_message 
     ring_init(&v->sharing, v);
     if (!views_of(n)->n_subscribers++)
         views_of(n)->permissions = permissions_version(n);
-    if (u->known)
-        delivery_resolves(u->known);
-    if (u->known && m->has_runs)
-        delivery_expect_acks(u->known);
-    push_send_notice(u->stream, PUSH_SUBSCRIBED, &u->id, kv_revision(n->machine.kv));
-    resolved_views_force_subscriber_update(u);
+    if (subscription->known)
+        delivery_resolves(subscription->known);
+    if (subscription->known && m->has_runs)
+        delivery_expect_acks(subscription->known);
+    push_send_notice(subscription->stream, PUSH_SUBSCRIBED, &subscription->id,
+                     kv_revision(n->machine.kv));
+    resolved_views_force_subscriber_update(subscription);
 }
 
-void resolved_views_unsubscribe(struct subscription *u)
+void resolved_views_unsubscribe(struct subscription *subscription)
 {
-    struct resolved_views *x = views_of(u->stream->call->node);
-    struct resolved_subscriber *v = u->resolved;
+    struct resolved_views *x = views_of(subscription->stream->call->node);
+    struct resolved_subscriber *v = subscription->resolved;
     bool others = false;
     free_subscriber(x, v);
-    u->resolved = NULL;
+    subscription->resolved = NULL;
     x->n_subscribers--;
     /* Empty the cache if this was the scope's last resolved subscription. Cache keys contain the
      * scope's address, and the scope may now be freed. */
-    for (const struct subscription *o = u->view->first; o && !others; o = o->next)
+    for (const struct subscription *o = subscription->view->first; o && !others; o = o->next)
         others = o->resolved != NULL;
     if (!others)
         evict_all(x);

@@ -10,8 +10,8 @@
 
 void resolved_views_open(struct node *n);
 void resolved_views_close(struct node *n); /* all subscriptions must have ended */
-void resolved_views_subscribe(struct subscription *u, const struct push_message *m);
-void resolved_views_unsubscribe(struct subscription *u);
+void resolved_views_subscribe(struct subscription *subscription, const struct push_message *m);
+void resolved_views_unsubscribe(struct subscription *subscription);
 
 struct resolved_view_reader;
 /* Suspends the request until something that the read depended on changes, and then calls
@@ -20,25 +20,25 @@ struct resolved_view_reader;
 struct resolved_subscriber *resolved_views_begin_long_poll(struct call_request *request,
                                                            const struct resolved_view_reader *read,
                                                            const struct delivery_scope *scope);
-void resolved_views_end_long_poll(struct node *n, struct resolved_subscriber *v);
-const struct resolved_hash_keys *resolved_views_get_hash_keys(const struct node *n);
+void resolved_views_end_long_poll(struct node *n, struct resolved_subscriber *subscriber);
+const struct resolved_hash_keys *resolved_views_get_hash_seeds(const struct node *n);
 
 void resolved_views_on_changes(struct node *n, const struct kv_change *changes, size_t count);
 void resolved_views_on_permissions_changed(struct node *n);
 /* Schedules a message for the subscriber even if no config has changed, so that the client gets a
  * revision to acknowledge. */
-void resolved_views_force_subscriber_update(struct subscription *u);
+void resolved_views_force_subscriber_update(struct subscription *subscription);
 /* Does the periodic work for resolved views. Called every second. */
 void resolved_views_tick(struct node *n);
 /* Serves due subscribers within a time budget. Returns true if more work is ready. */
-bool resolved_views_send_due_updates(struct node *n);
+bool resolved_views_send_updates_step(struct node *n);
 
 /* Call after sending flags on a stream. Each of its subscriptions with `resolve` then gets its
  * changed configs, or a progress message if there are none. */
-void resolved_views_flush_after_flag_update(struct push_stream *s);
+void resolved_views_mark_stream_subscribers_due(struct push_stream *s);
 
 /* True if the subscription uses the `resolve` option and its client may not have the current
  * configs. */
-bool subscription_needs_resolved_view(const struct subscription *u);
+bool subscription_needs_resolved_view(const struct subscription *subscription);
 bool resolved_views_has_waiting_clients(const struct node *n);
 void resolved_views_collect_gauges(const struct node *n, struct gauges *g);

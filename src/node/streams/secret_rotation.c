@@ -142,7 +142,8 @@ static void queue_for_subscription(struct secret_rotation *r, const struct subsc
     VEC_PUSH(&r->notifications, &r->node->alloc, x);
 }
 
-void secret_rotation_add_watch(struct secret_rotation *r, const struct secret_watch *w)
+void secret_rotation_queue_watch_notification(struct secret_rotation *r,
+                                              const struct secret_watch *w)
 {
     const struct watch_request *range = &w->call->rest->request.watch;
     struct subscriber_secret_usage u = { .levels = &w->call->rest->environment,
@@ -260,8 +261,9 @@ void secret_rotation_on_changes(struct node *n, const struct kv_change *changes,
     r.since = changes ? changes[i].now->mod_revision - 1 : p->secrets_revision;
     r.referenced = r.referenced || !changes;
     for (; i < count && !r.referenced; i++)
-        r.referenced = push_is_secret_key(kv_key(changes[i].now)) &&
-                       push_secret_is_referenced(r.world.links, kv_key(changes[i].now), &r.arena);
+        r.referenced =
+            push_is_secret_key(kv_key(changes[i].now)) &&
+            push_secret_is_referenced_by_config(r.world.links, kv_key(changes[i].now), &r.arena);
     p->secrets_revision = kv_revision(n->machine.kv);
     visit_subscriptions(&r);
     watch_stream_list_secret_watches(n, &r);
@@ -296,29 +298,30 @@ static void close_after_resume(struct secret_rotation *r)
     rotation_close(r);
 }
 
-void secret_rotation_on_subscribe(struct subscription *u, int64_t read_revision,
+void secret_rotation_on_subscribe(struct subscription *subscription, int64_t read_revision,
                                   int64_t running_revision)
 {
     struct secret_rotation r;
-    if (!may_use_secrets(u) ||
-        !open_for_resume(&r, u->stream->call->node,
+    if (!may_use_secrets(subscription) ||
+        !open_for_resume(&r, subscription->stream->call->node,
                          running_revision && (running_revision < read_revision || !read_revision)
                              ? running_revision
                              : read_revision))
         return;
     const struct secret_changes *unseen =
-        read_revision ? search_subscription(&r, u, read_revision) : NULL;
-    int64_t due =
-        running_revision && u->known ? search_subscription(&r, u, running_revision)->revision : 0;
+        read_revision ? search_subscription(&r, subscription, read_revision) : NULL;
+    int64_t due = running_revision && subscription->known
+                      ? search_subscription(&r, subscription, running_revision)->revision
+                      : 0;
     /* `due` is the revision that the client must acknowledge. If it exceeds `read_revision`
      * although no secret has a newer version, only a secret's metadata has changed. The client is
      * not notified of that, so expect only `read_revision`. */
     if (unseen && !unseen->revision && due > read_revision)
         due = read_revision;
     if (due)
-        delivery_secret_due(u->known, due);
-    if (unseen && unseen->revision && u->wants_secrets)
-        queue_for_subscription(&r, u, unseen);
+        delivery_secret_due(subscription->known, due);
+    if (unseen && unseen->revision && subscription->wants_secrets)
+        queue_for_subscription(&r, subscription, unseen);
     close_after_resume(&r);
 }
 
@@ -327,6 +330,6 @@ void secret_rotation_on_watch_resumed(const struct secret_watch *w)
     struct secret_rotation r;
     if (!open_for_resume(&r, w->call->node, w->revision))
         return;
-    secret_rotation_add_watch(&r, w);
+    secret_rotation_queue_watch_notification(&r, w);
     close_after_resume(&r);
 }

@@ -15,7 +15,7 @@ struct secret_rotation;
 void secret_rotation_on_changes(struct node *n, const struct kv_change *changes, size_t count);
 /* Handles the secrets that changed before a subscription began. `read_revision` is the revision
  * that the client has read, and `running_revision` the revision that it is using; 0 means none. */
-void secret_rotation_on_subscribe(struct subscription *u, int64_t read_revision,
+void secret_rotation_on_subscribe(struct subscription *subscription, int64_t read_revision,
                                   int64_t running_revision);
 
 /* A watch of /v1/watch with secrets=true. */
@@ -24,9 +24,11 @@ struct secret_watch {
     struct span user;
     int64_t revision; /* the watch has received all changes up to this revision */
 };
-void secret_rotation_add_watch(struct secret_rotation *r, const struct secret_watch *w);
+void secret_rotation_queue_watch_notification(struct secret_rotation *r,
+                                              const struct secret_watch *w);
 /* Notifies a resuming watch of the secrets that changed after w->revision. */
 void secret_rotation_on_watch_resumed(const struct secret_watch *w);
 
-/* Calls secret_rotation_add_watch for each watch with secrets=true. Defined in watch_stream.c. */
+/* Calls secret_rotation_queue_watch_notification for each watch with secrets=true. Defined in
+ * watch_stream.c. */
 void watch_stream_list_secret_watches(struct node *n, struct secret_rotation *r);

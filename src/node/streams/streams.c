@@ -138,8 +138,8 @@ static bool step(struct node *n)
     if (n->state.room)
         send_delayed_progress(n);
     bool more = watch_stream_catch_up(n);
-    more = resolved_views_send_due_updates(n) || more;
-    return subscription_catch_up(n) || more;
+    more = resolved_views_send_updates_step(n) || more;
+    return subscriptions_catch_up_step(n) || more;
 }
 
 static bool on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
@@ -174,7 +174,7 @@ static void tick(struct node *n)
     if (cluster_is_leaderless(n))
         watch_stream_end_on_leader_loss(n);
     /* End the streams of a stalled member, so that clients move to one that receives changes. */
-    if (replica_is_stalled(n))
+    if (replica_is_stuck_applying_entries(n))
         stop_all(n);
     follow_region_table(n);
     watch_stream_end_if_ahead_of_store(n);

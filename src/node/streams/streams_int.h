@@ -109,7 +109,7 @@ void subscription_close(struct node *n); /* all calls must have ended */
 void delivery_summary_on_peer_reply(struct node *n, uint64_t from, const struct peer_delivered *d);
 void subscription_deliver_changes(struct node *n, const struct kv_change *changes, size_t count);
 /* Sends history to lagging subscriptions. Returns true if more work is ready. */
-bool subscription_catch_up(struct node *n);
+bool subscriptions_catch_up_step(struct node *n);
 /* True if any lagging subscription waits for space in its send queue. */
 bool subscription_any_blocked_on_send_queue(const struct node *n);
 /* Called after a checkpoint has replaced the state. */

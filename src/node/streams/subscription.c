@@ -14,7 +14,7 @@ void subscription_open(struct node *n)
     struct subscriptions *p = mem_zero(&n->alloc, sizeof(*p));
     n->state.streams->subscriptions = p;
     p->hub = watch_open(&n->alloc);
-    subscription_init_catch_up(p);
+    subscriptions_init_catch_up_callbacks(p);
     resolved_views_open(n);
     p->table =
         delivery_open(&n->alloc, (size_t)n->params.deliveries_max, n->params.deliveries_keep_ms);
@@ -78,7 +78,7 @@ void subscription_collect_gauges(const struct node *n, struct gauges *g)
 
 void subscription_tick(struct node *n)
 {
-    subscription_reset_if_ahead_of_store(n);
+    subscriptions_reset_clients_ahead_of_store(n);
     delivery_sweep(n->state.streams->subscriptions->table, loop_wall_ms(n->loop));
     delivery_sweep(n->state.streams->subscriptions->pollers, loop_wall_ms(n->loop));
     push_refresh_delivery_stats(n);

@@ -5,13 +5,14 @@
 #include "node/streams/subscription_view.h"
 #include "node/streams/subscription_waves.h"
 
-struct buf *subscription_begin_message(struct subscription *u, enum push_server_type type)
+struct buf *subscription_begin_message(struct subscription *subscription,
+                                       enum push_server_type type)
 {
-    struct buf *b = push_get_message_buffer(u->stream);
-    struct node *n = u->stream->call->node;
+    struct buf *b = push_get_message_buffer(subscription->stream);
+    struct node *n = subscription->stream->call->node;
     struct span token =
         n->machine.regions ? n->subsystems.hooks->regions->push_token(n) : SPAN_NONE;
-    push_begin_message(type, u->id, b);
+    push_begin_message(type, subscription->id, b);
     if (token.len)
         buf_format(b, "\"session\":\"%.*s\",", (int)token.len, (const char *)token.data);
     return b;
@@ -24,7 +25,7 @@ static void send_changes(struct subscription *u, int64_t revision, struct span t
     u->seen = revision;
     u->stream->call->node->metrics.push_changes++;
     if (u->view->scope->kind == DELIVERY_FLAGS)
-        resolved_views_flush_after_flag_update(u->stream);
+        resolved_views_mark_stream_subscribers_due(u->stream);
 }
 
 /* Sends a change that is specific to this subscriber and may not apply to others in its view. */
@@ -45,7 +46,7 @@ static void resend_rollout_values(struct subscription *u)
     if (u->relabeled && u->relabeled >= kv_compact_revision(n->machine.kv) &&
         rollouts_may_affect_scope_since(n, s, u->relabeled)) {
         struct rollout_transition w =
-            rollout_transition_between_revisions(n, u->relabeled, u->seen, &n->turn);
+            rollout_load_active_sets_at_two_revisions(n, u->relabeled, u->seen, &n->turn);
         w.anew = true;
         struct span text = rollout_encode_changes_for_client(n, &w, s, u->stream->labels, &n->turn);
         if (text.len)
@@ -63,7 +64,8 @@ static void note_due(struct subscription *u, int64_t runs)
     if (!u->known || runs >= u->seen || runs < kv_compact_revision(n->machine.kv) ||
         !rollouts_may_affect_scope_since(n, u->view->scope, runs))
         return;
-    struct rollout_transition w = rollout_transition_between_revisions(n, runs, u->seen, &n->turn);
+    struct rollout_transition w =
+        rollout_load_active_sets_at_two_revisions(n, runs, u->seen, &n->turn);
     if (rollout_encode_changes_for_client(n, &w, u->view->scope, u->stream->labels, &n->turn).len)
         delivery_due(u->known, runs + 1);
 }
@@ -94,30 +96,30 @@ static void fall_behind(struct subscription *u, int64_t revision)
 }
 
 /* Resumes a subscription by first sending the changes after the client's revision. */
-void subscription_resume(struct subscription *u, const struct push_message *m)
+void subscription_resume(struct subscription *subscription, const struct push_message *m)
 {
-    struct node *n = u->stream->call->node;
+    struct node *n = subscription->stream->call->node;
     const struct kv *kv = n->machine.kv;
     struct span levels[DELIVERY_LEVELS_MAX];
-    const struct delivery_scope *s = u->view->scope;
+    const struct delivery_scope *s = subscription->view->scope;
     int64_t now = kv_revision(kv), revision = m->revision;
-    if (u->stream->labels.len && !m->fresh && s->kind != DELIVERY_FLAGS)
-        u->relabeled = revision;
+    if (subscription->stream->labels.len && !m->fresh && s->kind != DELIVERY_FLAGS)
+        subscription->relabeled = revision;
     /* This may exceed the store's revision, if this member lags or was restored from a backup. */
-    u->seen = revision;
+    subscription->seen = revision;
     if (revision > now) {
-        u->ahead_barrier = read_barrier_request(n);
+        subscription->ahead_barrier = read_barrier_request(n);
         n->state.streams->subscriptions->ahead = true;
         return;
     }
-    resend_rollout_values(u);
+    resend_rollout_values(subscription);
     if (m->runs)
-        note_due(u, m->runs);
+        note_due(subscription, m->runs);
     if (revision == now)
         return;
     if (revision + 1 < kv_compact_revision(kv)) {
         n->metrics.push_compacted++;
-        push_send_notice(u->stream, PUSH_COMPACTED, &u->id, now);
+        push_send_notice(subscription->stream, PUSH_COMPACTED, &subscription->id, now);
         return;
     }
     size_t count = push_list_environments(kv, s, revision, &n->turn, levels);
@@ -125,14 +127,14 @@ void subscription_resume(struct subscription *u, const struct push_message *m)
     for (size_t i = 0; i < count && same; i++)
         same = span_equal(levels[i], s->levels[i]);
     if (same)
-        fall_behind(u, revision + 1);
+        fall_behind(subscription, revision + 1);
     else
-        push_send_notice(u->stream, PUSH_ENVIRONMENT, &u->id, now);
+        push_send_notice(subscription->stream, PUSH_ENVIRONMENT, &subscription->id, now);
 }
 
 /* If a client has seen a revision that this member lacks although it is up to date, the cluster was
  * restored from a backup. The client is then told to read everything again. */
-void subscription_reset_if_ahead_of_store(struct node *n)
+void subscriptions_reset_clients_ahead_of_store(struct node *n)
 {
     struct subscriptions *p = n->state.streams->subscriptions;
     int64_t revision = kv_revision(n->machine.kv);
@@ -378,7 +380,8 @@ static void send_rollout_history(struct node *n, struct subscription *u,
         i = revision_end(batch, 0);
     }
     arena_open(&scratch, &n->alloc);
-    struct rollout_transition w = rollout_transition_between_revisions(n, from, from, &scratch);
+    struct rollout_transition w =
+        rollout_load_active_sets_at_two_revisions(n, from, from, &scratch);
     for (size_t end; i < batch->n; i = end) {
         end = revision_end(batch, i);
         rollout_transition_advance_to_next_revision(n, &w, batch->changes + i, end - i, &scratch);
@@ -454,17 +457,17 @@ bool subscription_any_blocked_on_send_queue(const struct node *n)
     return stats.waiting || resolved_views_has_waiting_clients(n);
 }
 
-bool subscription_catch_up(struct node *n)
+bool subscriptions_catch_up_step(struct node *n)
 {
-    return catch_up_lagging_watchers(n, &n->state.streams->subscriptions->catching);
+    return catch_up_lagging_watchers_step(n, &n->state.streams->subscriptions->catching);
 }
 
-void subscription_init_catch_up(struct subscriptions *p)
+void subscriptions_init_catch_up_callbacks(struct subscriptions *subscriptions)
 {
-    p->catching = (struct catch_up){ .hub = p->hub,
-                                     .has_room = has_drained,
-                                     .tell = send_history,
-                                     .level = on_caught_up,
-                                     .lost = on_compacted,
-                                     .told = on_step_done };
+    subscriptions->catching = (struct catch_up){ .hub = subscriptions->hub,
+                                                 .has_room = has_drained,
+                                                 .tell = send_history,
+                                                 .level = on_caught_up,
+                                                 .lost = on_compacted,
+                                                 .told = on_step_done };
 }

@@ -70,11 +70,12 @@ enum err subscription_check_permission(struct push_stream *s, const struct deliv
 
 /* ---- subscription_send.c ---- */
 
-void subscription_init_catch_up(struct subscriptions *p);
+void subscriptions_init_catch_up_callbacks(struct subscriptions *subscriptions);
 /* Starts a message that will carry values, in the shared buffer. Writes the message type, the
  * subscription id and, if the cluster is a region, the session token. */
-struct buf *subscription_begin_message(struct subscription *u, enum push_server_type type);
-void subscription_resume(struct subscription *u, const struct push_message *m);
+struct buf *subscription_begin_message(struct subscription *subscription,
+                                       enum push_server_type type);
+void subscription_resume(struct subscription *subscription, const struct push_message *m);
 /* Called every second. If a client's revision is newer than the store's, as after a restore, tells
  * the client to read everything again. */
-void subscription_reset_if_ahead_of_store(struct node *n);
+void subscriptions_reset_clients_ahead_of_store(struct node *n);

@@ -13,31 +13,34 @@ struct waves_encoded_changes {
     struct span text;
 };
 
-bool rollout_transition_affects_scope(const struct rollout_transition *w,
+bool rollout_transition_affects_scope(const struct rollout_transition *transition,
                                       const struct delivery_scope *scope)
 {
-    return rest_subscription_in_rollout(scope, w->after) ||
-           (w->before != w->after && rest_subscription_in_rollout(scope, w->before));
+    return rest_subscription_in_rollout(scope, transition->after) ||
+           (transition->before != transition->after &&
+            rest_subscription_in_rollout(scope, transition->before));
 }
 
-struct span rollout_encode_changes_for_client(struct node *n, struct rollout_transition *w,
+struct span rollout_encode_changes_for_client(struct node *n, struct rollout_transition *transition,
                                               const struct delivery_scope *scope,
                                               struct span labels, struct arena *arena)
 {
     const struct kv *kv = n->machine.kv;
     struct buf *tail = &n->state.streams->subscriptions->tail;
     struct rollout_update_input step = {
-        rollout_make_client_view(w->before, kv, w->from, labels),
-        rollout_make_client_view(w->after, kv, w->revision, labels), w->changes, w->n, w->anew
+        rollout_make_client_view(transition->before, kv, transition->from, labels),
+        rollout_make_client_view(transition->after, kv, transition->revision, labels),
+        transition->changes, transition->n, transition->anew
     };
-    struct waves_encoded_changes *t = w->texts;
+    struct waves_encoded_changes *t = transition->texts;
     while (t && (t->before != step.before.in || t->after != step.after.in))
         t = t->next;
     if (t)
         return t->text;
     t = ARENA_NEW(arena, struct waves_encoded_changes);
-    *t = (struct waves_encoded_changes){ w->texts, step.before.in, step.after.in, SPAN_NONE };
-    w->texts = t;
+    *t = (struct waves_encoded_changes){ transition->texts, step.before.in, step.after.in,
+                                         SPAN_NONE };
+    transition->texts = t;
     buf_shrink(tail, KEEP_BYTES);
     if (rest_encode_rollout_update(scope, &step, arena, tail))
         t->text = arena_copy(arena, buf_all(tail));
@@ -53,35 +56,39 @@ bool rollouts_may_affect_scope_since(const struct node *n, const struct delivery
             rest_subscription_in_rollout(scope, rollout_active_set(x)));
 }
 
-struct rollout_transition rollout_transition_between_revisions(const struct node *n, int64_t from,
-                                                               int64_t revision,
-                                                               struct arena *arena)
+struct rollout_transition rollout_load_active_sets_at_two_revisions(const struct node *n,
+                                                                    int64_t from_revision,
+                                                                    int64_t revision,
+                                                                    struct arena *arena)
 {
     const struct rollout_index *x = config_get_rollout_index(n);
-    struct rollout_transition w = { .from = from > 1 ? from : 1,
+    struct rollout_transition w = { .from = from_revision > 1 ? from_revision : 1,
                                     .revision = revision > 1 ? revision : 1 };
     w.before = rollout_load_set_at_revision(x, n->machine.kv, w.from, arena);
-    w.after = from == revision ? w.before
-                               : rollout_load_set_at_revision(x, n->machine.kv, w.revision, arena);
+    w.after = from_revision == revision
+                  ? w.before
+                  : rollout_load_set_at_revision(x, n->machine.kv, w.revision, arena);
     return w;
 }
 
-void rollout_transition_advance_to_next_revision(const struct node *n, struct rollout_transition *w,
+void rollout_transition_advance_to_next_revision(const struct node *n,
+                                                 struct rollout_transition *transition,
                                                  const struct kv_change **changes, size_t count,
                                                  struct arena *arena)
 {
     int64_t revision = changes[0]->now->mod_revision;
     bool touched = false;
-    CHECK(revision > w->revision);
-    *w = (struct rollout_transition){ .before = w->after,
-                                      .after = w->after,
-                                      .from = revision - 1,
-                                      .revision = revision,
-                                      .changes = changes,
-                                      .n = count };
+    CHECK(revision > transition->revision);
+    *transition = (struct rollout_transition){ .before = transition->after,
+                                               .after = transition->after,
+                                               .from = revision - 1,
+                                               .revision = revision,
+                                               .changes = changes,
+                                               .n = count };
     for (size_t i = 0; i < count && !touched; i++)
-        touched = rollout_key_may_affect_active_rollouts(w->before, kv_key(changes[i]->now));
+        touched =
+            rollout_key_may_affect_active_rollouts(transition->before, kv_key(changes[i]->now));
     if (touched)
-        w->after = rollout_load_set_at_revision(config_get_rollout_index(n), n->machine.kv,
-                                                revision, arena);
+        transition->after = rollout_load_set_at_revision(config_get_rollout_index(n), n->machine.kv,
+                                                         revision, arena);
 }

@@ -14,21 +14,23 @@ struct rollout_transition {
 };
 
 /* Returns the transition between two revisions, with the rollouts that were active at each. */
-struct rollout_transition rollout_transition_between_revisions(const struct node *n, int64_t from,
-                                                               int64_t revision,
-                                                               struct arena *arena);
+struct rollout_transition rollout_load_active_sets_at_two_revisions(const struct node *n,
+                                                                    int64_t from_revision,
+                                                                    int64_t revision,
+                                                                    struct arena *arena);
 /*
  * Moves the transition on to the revision of `changes`, which is the next revision that changed
  * configs, flags or rollouts.
  */
-void rollout_transition_advance_to_next_revision(const struct node *n, struct rollout_transition *w,
+void rollout_transition_advance_to_next_revision(const struct node *n,
+                                                 struct rollout_transition *transition,
                                                  const struct kv_change **changes, size_t count,
                                                  struct arena *arena);
 /*
  * True if a rollout affects the subscription's keys during this transition. Otherwise all
  * subscribers of those keys get the same changes.
  */
-bool rollout_transition_affects_scope(const struct rollout_transition *w,
+bool rollout_transition_affects_scope(const struct rollout_transition *transition,
                                       const struct delivery_scope *scope);
 /* True if rollouts may have affected the subscription's keys at any time after `revision`. */
 bool rollouts_may_affect_scope_since(const struct node *n, const struct delivery_scope *scope,
@@ -37,6 +39,6 @@ bool rollouts_may_affect_scope_since(const struct node *n, const struct delivery
  * Returns the message body that follows push_begin_message for a subscriber with these labels, or
  * an empty span if there is nothing to send.
  */
-struct span rollout_encode_changes_for_client(struct node *n, struct rollout_transition *w,
+struct span rollout_encode_changes_for_client(struct node *n, struct rollout_transition *transition,
                                               const struct delivery_scope *scope,
                                               struct span labels, struct arena *arena);

@@ -142,7 +142,7 @@ static bool send_deferred(struct watch_stream *s, const struct watch_batch *batc
         bytes += PAIR_BYTES + batch->changes[i]->now->value_size;
     if (bytes < DEFER_FROM_BYTES || batch->watcher->fragment)
         return false;
-    struct arena *outbound = call_get_deferred_response_arena(s->call);
+    struct arena *outbound = call_get_arena_for_deferred_encoding(s->call);
     if (!outbound)
         return false;
     bytes = 0;
@@ -150,7 +150,7 @@ static bool send_deferred(struct watch_stream *s, const struct watch_batch *batc
         const struct kv_version *both[] = { batch->changes[i]->now, batch->changes[i]->prev };
         bytes += admit_estimate_pairs_size(both, batch->watcher->prev_kv && both[1] ? 2 : 1, false);
     }
-    call_send_deferred_message(
+    call_send_grpc_with_deferred_encoding(
         s->call, etcd_defer_event_encoding(&s->node->header, revision, batch, bytes, outbound));
     return true;
 }
@@ -328,7 +328,7 @@ void watch_stream_list_secret_watches(struct node *n, struct secret_rotation *r)
         struct secret_watch w = { s->call, stream_get_user(s->call, &s->user),
                                   s->first->synced ? kv_revision(n->machine.kv)
                                                    : s->first->next_revision - 1 };
-        secret_rotation_add_watch(r, &w);
+        secret_rotation_queue_watch_notification(r, &w);
     }
 }
 
@@ -406,7 +406,7 @@ void watch_stream_init(struct node *n)
 
 bool watch_stream_catch_up(struct node *n)
 {
-    return catch_up_lagging_watchers(n, &n->state.streams->behind);
+    return catch_up_lagging_watchers_step(n, &n->state.streams->behind);
 }
 
 /* ---- requests ---- */

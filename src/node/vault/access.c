@@ -254,7 +254,7 @@ static void add_policy(struct path_matcher *p, json_t *policy)
 static struct vault_match *deciding_rule(struct vault_work *w, const struct path_matcher *p)
 {
     struct vault_match *m = ARENA_NEW(w->arena, struct vault_match);
-    bool slashed = p->folder && (policy_match_is_exact(&p->slashed) || !p->plain.rules);
+    bool slashed = p->folder && (policy_best_match_has_no_wildcard(&p->slashed) || !p->plain.rules);
     *m = (struct vault_match){ .rule = slashed ? p->slashed : p->plain };
     m->rule.context = NULL;
     return m;

@@ -95,7 +95,7 @@ static void bind_to_creator(struct vault_work *w, const struct bearer_token *cre
         w->node->machine.level < MACHINE_LEVEL_TOKEN_ORIGIN)
         return;
     t->user = creator->user;
-    t->origin = client_token_get_root_credential(w->node, creator);
+    t->origin = client_token_get_original_login_credential(w->node, creator);
     if (vault_is_root(w, creator) || t->origin.kind == BEARER_ORIGIN_UNKNOWN)
         t->origin = (struct bearer_origin){ .kind = BEARER_ORIGIN_NONE };
 }

@@ -189,7 +189,7 @@ bool vault_login(struct vault_work *w, const struct vault_login *l)
     if (l->user) {
         t->user = span_text(l->user);
         t->role = l->role ? span_text(l->role_key) : SPAN_NONE;
-        t->origin = l->by_password ? credential_record_from_password(w->node, t->user, w->arena)
+        t->origin = l->by_password ? credential_describe_password_login(w->node, t->user, w->arena)
                                    : (struct bearer_origin){ .kind = BEARER_ORIGIN_NONE };
         t->display = span_text(l->display ? l->display : w->mount.type);
         t->path = span_text(VAULT_TEXT(w, "%s/login", w->mount.path));
@@ -350,7 +350,7 @@ static void set_origin(struct vault_work *w, json_t *role, struct bearer_token *
     const struct bearer_token *creator = &w->caller.token;
     bool independent =
         wants_orphan(w, role) && w->sudo && (t->chosen || span_equal(t->user, AUTH_ROOT));
-    t->origin = client_token_get_root_credential(w->node, creator);
+    t->origin = client_token_get_original_login_credential(w->node, creator);
     if (independent || !auth_enabled(w->node->machine.auth))
         t->origin = (struct bearer_origin){ .kind = BEARER_ORIGIN_NONE };
 }

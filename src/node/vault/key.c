@@ -246,12 +246,14 @@ bool vault_key_save(struct vault_work *w, struct vault_key *k)
            VAULT_BAD(w, "the versions of a key take at most 1 MiB: trim the oldest");
 }
 
-void vault_key_keep_id(struct vault_work *w, struct vault_key *k, const struct secret_keys *before)
+void vault_key_save_id_before_trimming_versions(struct vault_work *w, struct vault_key *k,
+                                                const struct secret_keys *old_versions)
 {
-    if (w->node->machine.regions && before->n)
+    if (w->node->machine.regions && old_versions->n)
         vault_set_string(
             k->settings, KEY_ARCHIVE_ID_SETTING,
-            VAULT_TEXT(w, "%016llx", (unsigned long long)key_archive_transit_key_id(before)));
+            VAULT_TEXT(w, "%016llx",
+                       (unsigned long long)key_archive_first_version_fingerprint(old_versions)));
 }
 
 /* ---- new versions ---- */
@@ -421,17 +423,18 @@ bool vault_on_key_usage(struct vault_work *w)
 /* ---- key descriptions ---- */
 
 const char *vault_key_encode_public(struct vault_work *w, const struct vault_key *k,
-                                    const struct secret_key *v)
+                                    const struct secret_key *key_version)
 {
     struct vault_key_material m;
     struct span context;
     struct buf b;
     if (k->type->family != CRYPTO_ED25519)
-        return arena_text(w->arena, v->public_key);
+        return arena_text(w->arena, key_version->public_key);
     if (!jsonr_get_bool(k->settings, "derived"))
-        return vault_encode_base64(w, v->public_key, false);
+        return vault_encode_base64(w, key_version->public_key, false);
     if (vault_decode_base64(w, jsonr_get_string(w->in, "context"), &context) || !context.len ||
-        context.len > CRYPTO_CONTEXT_MAX || vault_key_decrypt_material(w, k, v->number, &m))
+        context.len > CRYPTO_CONTEXT_MAX ||
+        vault_key_decrypt_material(w, k, key_version->number, &m))
         return "";
     uint8_t *seed = arena_alloc(w->arena, CRYPTO_SEED);
     crypto_derive_key(m.key, context, seed, CRYPTO_SEED);
@@ -493,7 +496,7 @@ static bool delete_key(struct vault_work *w, const struct vault_key *k)
     bool allowed = jsonr_get_bool(k->settings, "deletion_allowed") ||
                    w->node->machine.level < MACHINE_LEVEL_KEYS;
     vault_remove(w, k->at);
-    key_archive_record_deletion(w->node, w->txn, k->ring.at);
+    key_archive_add_deletion_record(w->node, w->txn, k->ring.at);
     vault_destroy_archived_keys(w, VAULT_TEXT(w, "%s//", k->at));
     return (k->latest && allowed) || VAULT_BAD(w, "error deleting policy %s: %s", k->name,
                                                k->latest ? "deletion is not allowed for this key"
@@ -575,7 +578,7 @@ bool vault_on_key_trim(struct vault_work *w)
                             "min_decryption_version and min_encryption_version");
     if (from > k.latest)
         return VAULT_BAD(w, VAULT_KEY_RETIRED);
-    vault_key_keep_id(w, &k, &k.versions);
+    vault_key_save_id_before_trimming_versions(w, &k, &k.versions);
     while (k.versions.items[0].number < from)
         k.versions.items++, k.versions.n--;
     vault_set_number(k.settings, "min_available_version", from);

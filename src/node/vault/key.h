@@ -66,14 +66,15 @@ const char *vault_key_decrypt_material(struct vault_work *w, const struct vault_
                                        int64_t version, struct vault_key_material *out);
 /* Returns the public key in Vault's format. For a derived key, it uses the request's context. */
 const char *vault_key_encode_public(struct vault_work *w, const struct vault_key *k,
-                                    const struct secret_key *v);
+                                    const struct secret_key *key_version);
 /* Adds a version in memory. Call vault_ensure_root_key first, and vault_key_save afterwards. */
 bool vault_key_add_version(struct vault_work *w, struct vault_key *k, int64_t version,
                            int64_t created_ms, const struct vault_key_material *m);
 bool vault_key_save(struct vault_work *w, struct vault_key *k);
-/* Call before saving `k` without the first of its former versions, `before`. Keeps the key's id
- * (key_archive_transit_key_id) unchanged. */
-void vault_key_keep_id(struct vault_work *w, struct vault_key *k, const struct secret_keys *before);
+/* Call before saving `k` without the first of its former versions, `old_versions`. Keeps the key's
+ * id (key_archive_first_version_fingerprint) unchanged. */
+void vault_key_save_id_before_trimming_versions(struct vault_work *w, struct vault_key *k,
+                                                const struct secret_keys *old_versions);
 /* Validates the settings of a new key and assigns them to k. */
 bool vault_key_init_settings(struct vault_work *w, struct vault_key *k, json_t *settings);
 /* Generates the next version and saves the key. */

@@ -84,8 +84,8 @@ static void dropped(struct node *n)
 static bool step(struct node *n)
 {
     return !machine_is_bulk_delete_running(&n->machine) &&
-           token_counts_scan_page(&n->state.vault->tokens, n->machine.kv, TOKENS_PER_STEP,
-                                  &n->turn);
+           token_counts_rebuild_step(&n->state.vault->tokens, n->machine.kv, TOKENS_PER_STEP,
+                                     &n->turn);
 }
 
 static void tick(struct node *n)

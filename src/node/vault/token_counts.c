@@ -58,8 +58,8 @@ void token_counts_tick(struct token_counts *c, const struct kv *kv, int64_t capa
     buf_span(&c->next, prefix);
 }
 
-bool token_counts_scan_page(struct token_counts *c, const struct kv *kv, size_t page,
-                            struct arena *scratch)
+bool token_counts_rebuild_step(struct token_counts *c, const struct kv *kv, size_t page,
+                               struct arena *scratch)
 {
     struct kv_page found;
     if (c->state != TOKEN_COUNTS_PARTIAL ||

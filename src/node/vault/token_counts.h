@@ -25,8 +25,8 @@ void token_counts_reset(struct token_counts *c); /* called before the store is r
 void token_counts_tick(struct token_counts *c, const struct kv *kv, int64_t capacity,
                        struct arena *scratch);
 /* Counts the next page of tokens, if any. Returns whether there are more. */
-bool token_counts_scan_page(struct token_counts *c, const struct kv *kv, size_t page_size,
-                            struct arena *scratch);
+bool token_counts_rebuild_step(struct token_counts *c, const struct kv *kv, size_t page_size,
+                               struct arena *scratch);
 void token_counts_apply_changes(struct token_counts *c, const struct kv_change *changes,
                                 size_t count);
 

@@ -62,7 +62,7 @@ static int fill(struct table *t, struct bearer_token token)
     while (token_owner_is_under_quota(&t->counts, &token, CAPACITY - t->stored)) {
         change(t, t->stored++ * 37 % CAPACITY, &token);
         token_counts_tick(&t->counts, t->kv, CAPACITY, &t->arena);
-        token_counts_scan_page(&t->counts, t->kv, PAGE, &t->arena);
+        token_counts_rebuild_step(&t->counts, t->kv, PAGE, &t->arena);
     }
     return t->stored - before;
 }
@@ -93,7 +93,7 @@ TEST(token_counts_follow_renewals_revocations_and_a_new_store)
     EXPECT(token_owner_is_under_quota(&t.counts, &ann, held));
     token_counts_reset(&t.counts);
     token_counts_tick(&t.counts, t.kv, CAPACITY, &t.arena);
-    while (token_counts_scan_page(&t.counts, t.kv, PAGE, &t.arena))
+    while (token_counts_rebuild_step(&t.counts, t.kv, PAGE, &t.arena))
         continue;
     EXPECT(!token_owner_is_under_quota(&t.counts, &ann, held - 1));
     EXPECT(token_owner_is_under_quota(&t.counts, &ann, held));

@@ -365,11 +365,11 @@ size_t dns_put_txt_record(struct dns_answer *a, struct dns_ref owner, struct spa
     return p ? offset_of(a, p) : 0;
 }
 
-void dns_remove_records(struct dns_answer *a, size_t len, uint16_t n)
+void dns_truncate_last_records(struct dns_answer *a, size_t new_len, uint16_t record_count)
 {
-    CHECK(len <= a->len && n <= a->counts[a->section]);
-    a->len = len;
-    a->counts[a->section] = (uint16_t)(a->counts[a->section] - n);
+    CHECK(new_len <= a->len && record_count <= a->counts[a->section]);
+    a->len = new_len;
+    a->counts[a->section] = (uint16_t)(a->counts[a->section] - record_count);
 }
 
 /* Writes the OPT record, which holds the upper bits of the response code (RFC 6891 6.1.3) and

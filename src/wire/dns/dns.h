@@ -153,7 +153,7 @@ size_t dns_put_soa(struct dns_answer *a, struct dns_ref owner, const struct dns_
 size_t dns_put_txt_record(struct dns_answer *a, struct dns_ref owner, struct span text);
 
 /* Removes the last n records of the current section by truncating the message to len bytes. */
-void dns_remove_records(struct dns_answer *a, size_t len, uint16_t n);
+void dns_truncate_last_records(struct dns_answer *a, size_t new_len, uint16_t record_count);
 
 /* Writes the header and, for EDNS, the OPT record. Returns the length of the message. */
 size_t dns_finish_response(struct dns_answer *a, enum dns_code code);

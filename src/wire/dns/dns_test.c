@@ -191,7 +191,7 @@ TEST(dns_cuts_answers_at_their_bound)
         n++;
     EXPECT(n == (512 - 12 - 7 - 11) / 16 && a.cut);
     size_t len = a.len;
-    dns_remove_records(&a, len - 16, 1);
+    dns_truncate_last_records(&a, len - 16, 1);
     a.cut = false;
     dns_begin_section(&a, DNS_ADDITIONALS); /* omitting additional records is not truncation */
     EXPECT(!dns_put_txt_record(&a, DNS_QUESTION_NAME, span_of(large, sizeof(large))) && !a.cut);

@@ -103,7 +103,7 @@ static enum http1_progress read_body(struct buf *in, struct span *rest, bool end
     return span_take(rest, (size_t)n, &out->body) ? HTTP1_COMPLETE : HTTP1_INCOMPLETE;
 }
 
-enum http1_progress http1_read_response(struct buf *in, bool ended, bool head,
+enum http1_progress http1_read_response(struct buf *in, bool end_of_input, bool is_head_request,
                                         struct http1_response *out)
 {
     struct span rest = buf_all(in);
@@ -114,11 +114,11 @@ enum http1_progress http1_read_response(struct buf *in, bool ended, bool head,
     if (p == HTTP1_INCOMPLETE && in->len > HTTP1_RESPONSE_HEAD_MAX)
         return HTTP1_MALFORMED;
     out->body = SPAN_NONE;
-    if (p == HTTP1_COMPLETE && !head && out->status != 204 && out->status != 304)
-        p = read_body(in, &rest, ended, out);
+    if (p == HTTP1_COMPLETE && !is_head_request && out->status != 204 && out->status != 304)
+        p = read_body(in, &rest, end_of_input, out);
     if (p != HTTP1_COMPLETE)
-        return ended ? HTTP1_MALFORMED : p;
-    out->reusable = out->reusable && !ended && !rest.len &&
+        return end_of_input ? HTTP1_MALFORMED : p;
+    out->reusable = out->reusable && !end_of_input && !rest.len &&
                     !http_lists(http1_response_header(out, "connection"), "close");
     return p;
 }

@@ -15,12 +15,13 @@ struct http1_response {
 
 enum http1_progress { HTTP1_INCOMPLETE, HTTP1_COMPLETE, HTTP1_MALFORMED };
 
-/* Parses an HTTP response from `in`, which holds all bytes received so far. Set `ended` if no more
- * will arrive, and `head` if the request's method was HEAD. Interim (1xx) responses are skipped.
+/* Parses an HTTP response from `in`, which holds all bytes received so far. Set `end_of_input` if
+ * no more will arrive, and `is_head_request` if the request's method was HEAD. Interim (1xx)
+ * responses are skipped.
  *
  * *out points into `in`, which is modified in place: header names are lowercased, and the chunks of
  * a complete body are joined. */
-enum http1_progress http1_read_response(struct buf *in, bool ended, bool head,
+enum http1_progress http1_read_response(struct buf *in, bool end_of_input, bool is_head_request,
                                         struct http1_response *out);
 /* Returns the value of the first header with that (lower case) name, or an empty span. */
 struct span http1_response_header(const struct http1_response *r, const char *name);

@@ -5,11 +5,11 @@ enum { NAME_MAX_BYTES = 128 };
 
 /* ---- rules ---- */
 
-bool oidc_split_at_byte(struct span *rest, uint8_t at, bool last, struct span *front)
+bool oidc_split_at_byte(struct span *rest, uint8_t at, bool at_last_occurrence, struct span *front)
 {
-    const uint8_t *place = rest->len == 0 ? NULL
-                           : last         ? memrchr(rest->data, at, rest->len)
-                                          : memchr(rest->data, at, rest->len);
+    const uint8_t *place = rest->len == 0       ? NULL
+                           : at_last_occurrence ? memrchr(rest->data, at, rest->len)
+                                                : memchr(rest->data, at, rest->len);
     if (!place)
         return false;
     *front = span_of(rest->data, (size_t)(place - rest->data));

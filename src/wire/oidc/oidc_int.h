@@ -10,7 +10,8 @@ struct span oidc_copy_string_field(const json_t *object, const char *name, struc
 
 /* Splits *rest at the first (or last) occurrence of a byte, and stores the part before it in
  * *front. Returns false if the byte does not occur. */
-bool oidc_split_at_byte(struct span *rest, uint8_t separator, bool last, struct span *front);
+bool oidc_split_at_byte(struct span *rest, uint8_t separator, bool at_last_occurrence,
+                        struct span *front);
 
 /* Returns the text's length, limited to `max`, as an int for printf's "%.*s". */
 static inline int oidc_clamp_length(struct span text, size_t max)

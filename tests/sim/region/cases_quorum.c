@@ -321,9 +321,9 @@ static void quorum_of_another_branch(void)
     struct buf heads;
     buf_open(&heads, &world.heap);
     struct region_poll p = { .epoch = regions_current_table(site_table(A))->epoch, .group = 1 };
-    HOLDS(region_try_vote_on_quorum_request(world.sites[A].sync, site_name(B), &p, &heads));
+    HOLDS(region_answer_quorum_poll_if_ready(world.sites[A].sync, site_name(B), &p, &heads));
     p.heads = arena_copy(&world.arena, buf_all(&heads));
-    HOLDS(!region_try_vote_on_quorum_request(world.sites[B].sync, site_name(A), &p, &heads));
+    HOLDS(!region_answer_quorum_poll_if_ready(world.sites[B].sync, site_name(A), &p, &heads));
     buf_close(&heads);
 }
 

@@ -39,11 +39,11 @@ static void choose_in(int i, uint32_t group)
     const struct region_table *t = regions_current_table(site_table(i));
     struct region_offer offers[SITES];
     for (int j = 0; j < SITES; j++)
-        offers[j] =
-            (struct region_offer){ .name = site_name(j),
-                                   .usable = region_sync_may_receive(world.sites[i].sync,
-                                                                     site_name(j), group),
-                                   .heard = world.now_ms - world.links[j][i].heard_ms <= AWAY_MS };
+        offers[j] = (struct region_offer){
+            .name = site_name(j),
+            .usable = region_sync_may_accept_records_from(world.sites[i].sync, site_name(j), group),
+            .heard = world.now_ms - world.links[j][i].heard_ms <= AWAY_MS
+        };
     for (const struct region_info *r = t->regions; r < t->regions + t->n_regions; r++)
         if (r->origin != regions_local_writer_id(site_table(i)) &&
             region_is_in_replication_group(t, r->name, group))

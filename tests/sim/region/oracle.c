@@ -268,7 +268,7 @@ static bool pair_at_rest(int i, int j, uint32_t group)
     struct region_home_move due;
     return !region_is_catching_up(site_state(i), group) &&
            !region_count_tombstones(site_state(i)) &&
-           !regions_next_home_move_step(site_table(i), &due) &&
+           !regions_find_home_move_to_propose(site_table(i), &due) &&
            (world.settings.repair_ms || !status.repairing) &&
            regions_current_table(site_table(i))->epoch ==
                regions_current_table(site_table(j))->epoch &&
@@ -344,7 +344,7 @@ static void trace_site(int i)
     trace("%c: origin %04x, out %d, renewing %d, proposal %d awaits %x, %zu tombstones", 'a' + i,
           (unsigned)regions_local_writer_id(t) & 0xffff, regions_local_region_removal_reason(t),
           regions_writer_id_change_reason(t), regions_proposed_table(t) != NULL,
-          regions_pending_table_ack_mask(t), region_count_tombstones(site_state(i)));
+          regions_yet_to_ack_proposed_table_mask(t), region_count_tombstones(site_state(i)));
     for (uint32_t group = 1; group <= GROUPS; group++) {
         const struct region_vector *v = region_applied_version_vector(site_state(i), group);
         for (size_t j = 0; j < v->n; j++)

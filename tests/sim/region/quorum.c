@@ -32,7 +32,7 @@ static bool vote(int i, int asker, struct message m)
     buf_open(&heads, &world.heap);
     m.poll.heads = m.bytes;
     bool votes =
-        region_try_vote_on_quorum_request(world.sites[i].sync, site_name(asker), &m.poll, &heads);
+        region_answer_quorum_poll_if_ready(world.sites[i].sync, site_name(asker), &m.poll, &heads);
     if (votes)
         send_message(i, asker,
                      (struct message){ .kind = VOTE, .bytes = buf_all(&heads), .poll = m.poll });
@@ -48,11 +48,11 @@ static void answer_polls(int i, int asker)
             q->list.items[at] = q->list.items[--q->list.n];
 }
 
-void replication_on_quorum_vote(int i, int from, struct message m)
+void replication_on_quorum_vote(int i, int remote, struct message m)
 {
     for (struct client *c = world.clients; c < world.clients + world.n_clients; c++)
         if (c->quorum && c->site == i)
-            region_quorum_on_vote(c->quorum, site_name(from), m.poll.id, m.bytes);
+            region_quorum_on_vote(c->quorum, site_name(remote), m.poll.id, m.bytes);
 }
 
 /* ---- the oracle ---- */

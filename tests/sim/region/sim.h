@@ -235,7 +235,7 @@ struct subscription *hubs_subscription(int i, uint32_t group, uint64_t origin);
 /* how: its first four members. */
 struct client *quorum_request(int i, const char *text, struct client how);
 void quorum_random(int i);
-void replication_on_quorum_vote(int i, int from, struct message m);
+void replication_on_quorum_vote(int i, int remote, struct message m);
 void quorum_tick(int i);
 void quorum_abort(int i);
 void quorum_check_end(void);

@@ -174,7 +174,7 @@ static void deliver(int from, int to, struct message m)
                            .bytes = m.bytes });
     } else if (m.kind == BEAT) {
         CHECK(region_sync_on_heartbeat(s->sync, site_name(from), m.bytes, world.now_ms) == ERR_OK);
-        region_sync_set_heartbeat_time(s->sync, site_name(from), m.sent_ms);
+        region_sync_set_peer_state_time(s->sync, site_name(from), m.sent_ms);
         world.links[from][to].greeted = true;
         world.links[from][to].heard_ms = world.now_ms;
     } else if (m.kind == POLL) {
@@ -238,7 +238,7 @@ static void stream(int from, int to, uint32_t group, struct region_record_id has
             return;
         CHECK(region_record_decode(s->record.bytes, &world.scratch, &r) == ERR_OK);
         if (via)
-            region_relay_on_records(&via->relay);
+            region_relay_on_records_received(&via->relay);
         if (admit(to, &s->record, &r) != REGION_PROPOSE &&
             region_clock_skew_wait_ms(site_state(to), r.hlc, site_wall_ms(to)))
             return;
@@ -262,8 +262,8 @@ static void link_tick(int from, int to)
     for (uint32_t group = 1; group <= site_groups(from); group++) {
         const struct region_vector *has = region_applied_version_vector(site_state(from), group);
         if (region_vector_dominates(region_applied_version_vector(site_state(to), group), has) ||
-            !region_sync_may_send(world.sites[from].sync, site_name(to), group) ||
-            !region_sync_may_receive(world.sites[to].sync, site_name(from), group))
+            !region_sync_may_send_records_to(world.sites[from].sync, site_name(to), group) ||
+            !region_sync_may_accept_records_from(world.sites[to].sync, site_name(from), group))
             continue;
         for (size_t i = 0; i < has->n; i++)
             stream(from, to, group, has->items[i]);

@@ -35,21 +35,21 @@ struct rest_time_series *rest_time_series_begin(uint64_t member, int64_t step_ms
     return f;
 }
 
-void rest_time_series_add(struct rest_time_series *f, const char *name, const double *values,
+void rest_time_series_add(struct rest_time_series *series, const char *name, const double *values,
                           size_t n)
 {
     char text[40];
-    jsonw_put_array(&f->w, name);
+    jsonw_put_array(&series->w, name);
     for (size_t i = 0; i < n; i++) {
         snprintf(text, sizeof(text), "%.6g", values[i]);
-        jsonw_raw(&f->w, isnan(values[i]) ? SPAN("null") : span_text(text));
+        jsonw_raw(&series->w, isnan(values[i]) ? SPAN("null") : span_text(text));
     }
-    jsonw_array_end(&f->w);
+    jsonw_array_end(&series->w);
 }
 
-void rest_time_series_respond(struct rest_time_series *f, struct http_answer *out)
+void rest_time_series_respond(struct rest_time_series *series, struct http_answer *out)
 {
-    jsonw_object_end(&f->w);
-    jsonw_object_end(&f->w);
-    http_answer_set_body(out, 200, "application/json", &f->out, f->arena);
+    jsonw_object_end(&series->w);
+    jsonw_object_end(&series->w);
+    http_answer_set_body(out, 200, "application/json", &series->out, series->arena);
 }

@@ -72,22 +72,23 @@ static void write_batch(struct jsonw *w, const struct batch *b, const struct kv 
     jsonw_object_end(w);
 }
 
-void rest_respond_batches(const struct batch *items, size_t n, bool list, int64_t next_before,
-                          const struct kv *kv, struct arena *arena, struct http_answer *out)
+void rest_respond_batches(const struct batch *items, size_t n, bool as_list,
+                          int64_t next_page_cursor, const struct kv *kv, struct arena *arena,
+                          struct http_answer *out)
 {
     struct buf b;
     struct jsonw w;
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
-    if (list) {
+    if (as_list) {
         jsonw_object(&w);
         jsonw_put_array(&w, "items");
     }
     for (size_t i = 0; i < n; i++)
         write_batch(&w, &items[i], kv, arena);
-    if (list) {
+    if (as_list) {
         jsonw_array_end(&w);
-        jsonw_put_number_if_set(&w, "next_before", next_before);
+        jsonw_put_number_if_set(&w, "next_before", next_page_cursor);
         jsonw_object_end(&w);
     }
     http_answer_set_body(out, 200, "application/json", &b, arena);

@@ -87,8 +87,9 @@ static enum err parse_query_param(void *context, struct span name, struct span v
             "service account, maintenance, authentication, user, role, alarm, quota, "
             "member, cluster";
         q->kinds = value;
-        return value.len <= KINDS_BYTES_MAX && timeline_kinds_valid(value) ? ERR_OK
-                                                                           : ERR_BAD_REQUEST;
+        return value.len <= KINDS_BYTES_MAX && timeline_change_kind_filter_is_valid(value)
+                   ? ERR_OK
+                   : ERR_BAD_REQUEST;
     }
     *a->detail = "unknown query parameter; known are: around minutes since until prefix "
                  "environment by kind limit before";

@@ -206,20 +206,20 @@ void rest_respond_list_page(const struct rest_call *call, struct buf *body, stru
     http_build_error(ERR_ANSWER_TOO_LARGE, NULL, arena, out);
 }
 
-void config_items_respond(const struct rest_call *call, struct config_items *x, int status,
+void config_items_respond(const struct rest_call *call, struct config_items *items, int status,
                           struct arena *arena, struct http_answer *out)
 {
     if (deferred_arena(call))
-        detach(x, deferred_arena(call));
-    if (deferred_arena(call) && x->deferred.bytes <= call->outbound_bytes_max) {
-        http_answer_set_deferred_body(out, status, "application/json", &x->deferred);
+        detach(items, deferred_arena(call));
+    if (deferred_arena(call) && items->deferred.bytes <= call->outbound_bytes_max) {
+        http_answer_set_deferred_body(out, status, "application/json", &items->deferred);
         return;
     }
     struct buf b;
     buf_open(&b, arena->alloc);
-    x->bytes_max = call->answer_bytes_max;
-    write_items(&x->deferred, arena, &b);
-    if (x->is_page)
+    items->bytes_max = call->answer_bytes_max;
+    write_items(&items->deferred, arena, &b);
+    if (items->is_page)
         rest_respond_list_page(call, &b, arena, out);
     else
         http_answer_set_body(out, status, "application/json", &b, arena);

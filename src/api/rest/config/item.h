@@ -52,7 +52,7 @@ struct config_items {
  * config_items_respond encodes them, or defers the encoding to a network thread. */
 struct config_items *config_items_alloc(const struct rest_call *call, size_t n,
                                         struct arena *arena);
-void config_items_respond(const struct rest_call *call, struct config_items *x, int status,
+void config_items_respond(const struct rest_call *call, struct config_items *items, int status,
                           struct arena *arena, struct http_answer *out);
 /* Responds with a list's body, or with an error if it exceeds call->answer_bytes_max. Closes
  * body. */
@@ -62,19 +62,19 @@ void rest_respond_list_page(const struct rest_call *call, struct buf *body, stru
 /* ---- list_tag.c: these need a call whose `world` has list_tags ---- */
 
 uint64_t config_list_compute_etag(const struct rest_call *call, const struct config_items *page);
-struct span config_list_format_etag(uint64_t tag, struct arena *arena);
+struct span config_list_format_etag(uint64_t etag, struct arena *arena);
 /* Responds with 304 and returns true if If-None-Match has this ETag. */
-bool config_list_respond_if_not_modified(const struct rest_call *call, uint64_t tag,
+bool config_list_respond_if_not_modified(const struct rest_call *call, uint64_t etag,
                                          struct arena *arena, struct http_answer *out);
 /* Returns the cache key of a list request: a hash of the request, its caller and the current state.
  * Returns 0 if the request must not be cached. */
 uint64_t config_list_cache_key(const struct rest_call *call);
-void config_list_cache_put(const struct rest_call *call, uint64_t key,
-                           const struct config_items *page, uint64_t tag);
-bool config_list_cache_get(const struct rest_call *call, uint64_t key, uint64_t *tag);
+void config_list_cache_put_etag(const struct rest_call *call, uint64_t cache_key,
+                                const struct config_items *page, uint64_t etag);
+bool config_list_cache_get_etag(const struct rest_call *call, uint64_t cache_key, uint64_t *etag);
 /* config_list_cache_put_body caches a response body under `key`, and config_list_respond_from_cache
  * responds with the cached body. Both need an existing cache entry, so call them only after
- * config_list_cache_get has returned true. */
+ * config_list_cache_get_etag has returned true. */
 void config_list_cache_put_body(const struct rest_call *call, uint64_t key,
                                 const struct http_answer *answer);
 bool config_list_respond_from_cache(const struct rest_call *call, uint64_t key, int64_t revision,

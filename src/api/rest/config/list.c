@@ -57,7 +57,7 @@ enum err rest_plan_configs(struct rest_call *c, const struct kv *kv, struct aren
     (void)detail;
     c->levels = rest_load_environment_chain(c, kv, arena);
     if (c->levels > 1 &&
-        !environment_ancestry_is_uncompacted(kv, c->revision, arena, c->chain, c->levels))
+        !environment_ancestry_readable_at_revision(kv, c->revision, arena, c->chain, c->levels))
         return ERR_COMPACTED;
     const struct rollout_view *view = rest_get_rollout_view(c, kv, arena);
     bool merges = c->levels > 1 || view;
@@ -84,7 +84,7 @@ enum err rest_plan_configs(struct rest_call *c, const struct kv *kv, struct aren
 static struct span own_key(const struct kv_version *v)
 {
     struct span environment, key;
-    rollout_split_key(kv_key(v), &environment, &key);
+    rollout_parse_key_environment_and_name(kv_key(v), &environment, &key);
     return key;
 }
 
@@ -234,7 +234,7 @@ static void respond_page(const struct rest_call *call, const struct kv *kv, stru
 {
     uint64_t tag = has_tags(call) ? config_list_compute_etag(call, x) : 0;
     if (has_tags(call)) {
-        config_list_cache_put(call, cache_key, x, tag);
+        config_list_cache_put_etag(call, cache_key, x, tag);
         if (config_list_respond_if_not_modified(call, tag, arena, out))
             return;
     }
@@ -251,7 +251,7 @@ void rest_answer_configs(const struct rest_call *call, const struct kv *kv,
     bool current =
         has_tags(call) && call->route == ROUTE_CONFIG_LIST && reply->revision == kv_revision(kv);
     uint64_t tag, cache_key = current ? config_list_cache_key(call) : 0;
-    bool repeated = current && config_list_cache_get(call, cache_key, &tag);
+    bool repeated = current && config_list_cache_get_etag(call, cache_key, &tag);
     if (repeated && (config_list_respond_if_not_modified(call, tag, arena, out) ||
                      config_list_respond_from_cache(call, cache_key, reply->revision, arena, out)))
         return;

@@ -57,22 +57,22 @@ static struct config_list_tag *slot_of(const struct rest_call *call, uint64_t ke
     return &call->world->list_tags->slots[key % CONFIG_LIST_TAGS];
 }
 
-void config_list_cache_put(const struct rest_call *call, uint64_t key,
-                           const struct config_items *page, uint64_t tag)
+void config_list_cache_put_etag(const struct rest_call *call, uint64_t cache_key,
+                                const struct config_items *page, uint64_t etag)
 {
     /* Do not cache a page with secrets, external values or a page token. Those can change while the
      * cache key stays the same. */
-    bool cacheable = key && !page->next_page_token.len;
+    bool cacheable = cache_key && !page->next_page_token.len;
     for (size_t i = 0; i < page->n && cacheable; i++)
         cacheable = !page->items[i].secret && !page->items[i].unresolved;
     if (cacheable)
-        *slot_of(call, key) = (struct config_list_tag){ key, tag };
+        *slot_of(call, cache_key) = (struct config_list_tag){ cache_key, etag };
 }
 
-bool config_list_cache_get(const struct rest_call *call, uint64_t key, uint64_t *tag)
+bool config_list_cache_get_etag(const struct rest_call *call, uint64_t cache_key, uint64_t *etag)
 {
-    *tag = slot_of(call, key)->tag;
-    return key && slot_of(call, key)->key == key;
+    *etag = slot_of(call, cache_key)->tag;
+    return cache_key && slot_of(call, cache_key)->key == cache_key;
 }
 
 static struct config_list_body *body_of(const struct rest_call *call, uint64_t key)
@@ -113,19 +113,19 @@ bool config_list_respond_from_cache(const struct rest_call *call, uint64_t key, 
     return true;
 }
 
-struct span config_list_format_etag(uint64_t tag, struct arena *arena)
+struct span config_list_format_etag(uint64_t etag, struct arena *arena)
 {
-    return span_text(arena_format(arena, "W/\"%016llx\"", (unsigned long long)tag));
+    return span_text(arena_format(arena, "W/\"%016llx\"", (unsigned long long)etag));
 }
 
 /* Searches If-None-Match for the quoted ETag without its "W/" prefix, because the header may list
  * several ETags and uses weak comparison (RFC 9110 13.1.2). */
-bool config_list_respond_if_not_modified(const struct rest_call *call, uint64_t tag,
+bool config_list_respond_if_not_modified(const struct rest_call *call, uint64_t etag,
                                          struct arena *arena, struct http_answer *out)
 {
     if (!call->has_tag || !call->tag.len)
         return false;
-    struct span text = config_list_format_etag(tag, arena), quoted = span_from(text, 2);
+    struct span text = config_list_format_etag(etag, arena), quoted = span_from(text, 2);
     if (!span_is(call->tag, "*") && !memmem(call->tag.data, call->tag.len, quoted.data, quoted.len))
         return false;
     *out = (struct http_answer){ .status = 304 };

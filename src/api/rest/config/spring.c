@@ -263,7 +263,7 @@ static enum err order_environments(struct rest_call *c, const struct kv *kv, str
         c->environment = a->profiles[p];
         size_t levels = rest_load_environment_chain(c, kv, arena);
         if (levels > 1 &&
-            !environment_ancestry_is_uncompacted(kv, c->revision, arena, c->chain, levels))
+            !environment_ancestry_readable_at_revision(kv, c->revision, arena, c->chain, levels))
             return ERR_COMPACTED;
         for (size_t i = 0; i < levels; i++)
             place_last(a, c->chain[i], a->profiles[p]);
@@ -379,7 +379,7 @@ static struct spring_filter filter_of(const struct source_reader *x, const struc
 
 static bool part_holds(struct source_reader *x, const struct part *p, struct span name)
 {
-    return spring_filter_accepts(filter_of(x, p), name, &x->work);
+    return spring_filter_matches_property(filter_of(x, p), name, &x->work);
 }
 
 /* ---- sources ---- */
@@ -626,8 +626,9 @@ static bool read_numbers(struct source_reader *x, size_t source, struct span jso
                         "1,000 documents: merge documents, or move them to files of their profiles";
         }
         if (!base)
-            json_object_setn_new_nocheck(
-                x->contested, name, spring_property_base_name_length(span_text(name)), json_true());
+            json_object_setn_new_nocheck(x->contested, name,
+                                         spring_property_name_length_without_index(span_text(name)),
+                                         json_true());
     }
     return json_is_object(x->numbers[source]);
 }

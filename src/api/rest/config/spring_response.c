@@ -6,11 +6,11 @@
 #include "core/kv/kv.h"
 #include "wire/jdoc/jdoc.h"
 
-/* Each lookup in spring_filter_accepts counts as this many bytes of work, plus the length of the
- * property name. */
+/* Each lookup in spring_filter_matches_property counts as this many bytes of work, plus the length
+ * of the property name. */
 enum { LOOKUP_COST = 32 };
 
-size_t spring_property_base_name_length(struct span name)
+size_t spring_property_name_length_without_index(struct span name)
 {
     const uint8_t *at = name.len ? memchr(name.data, '[', name.len) : NULL;
     return at ? (size_t)(at - name.data) : name.len;
@@ -26,17 +26,17 @@ struct span spring_config_key_to_property_name(struct buf *name, struct span key
     return buf_all(name);
 }
 
-bool spring_filter_accepts(struct spring_filter f, struct span name, size_t *cost)
+bool spring_filter_matches_property(struct spring_filter f, struct span name, size_t *cost_bytes)
 {
     if (!f.contested && !f.numbers)
         return true;
     const char *text = name.len ? (const char *)name.data : "";
     json_int_t number = json_integer_value(json_object_getn(f.numbers, text, name.len));
-    *cost += name.len + LOOKUP_COST;
+    *cost_bytes += name.len + LOOKUP_COST;
     if (!f.contested)
         return number <= 0;
     return number == f.document &&
-           json_object_getn(f.contested, text, spring_property_base_name_length(name));
+           json_object_getn(f.contested, text, spring_property_name_length_without_index(name));
 }
 
 struct property_writer {
@@ -93,7 +93,7 @@ static void write_flattened(struct property_writer *x, const struct jdoc *v)
     for (uint32_t i = 0; v->type >= JDOC_ARRAY && i < v->n && may_continue(x); i++) {
         if (v->type == JDOC_ARRAY) {
             buf_format(&x->name, "[%u]", i);
-        } else if (!len && !spring_filter_accepts(x->filter, v->items[i].name, &x->work)) {
+        } else if (!len && !spring_filter_matches_property(x->filter, v->items[i].name, &x->work)) {
             continue;
         } else {
             buf_text(&x->name, len && !span_starts(v->items[i].name, SPAN("[")) ? "." : "");

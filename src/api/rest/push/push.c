@@ -550,7 +550,7 @@ static bool looks_at(const struct delivery_scope *s, struct span key, struct spa
     struct span environment;
     if (s->kind == DELIVERY_DRAFTS || !span_starts(key, keys_prefix(keys_of(s))))
         return false;
-    rollout_split_key(key, &environment, name);
+    rollout_parse_key_environment_and_name(key, &environment, name);
     return wants(s, *name) && level_of(s, environment) < s->n_levels;
 }
 

@@ -188,8 +188,8 @@ void push_encode_rotated_secrets(const struct secret_changes *c, int64_t revisio
 bool push_split_secret_name(struct span name, struct span *name_space, struct span *path);
 bool push_is_secret_key(struct span key);
 /* True if a stored config refers to the secret with this store key. */
-bool push_secret_is_referenced(const struct links *references, struct span key,
-                               struct arena *arena);
+bool push_secret_is_referenced_by_config(const struct links *references, struct span key,
+                                         struct arena *arena);
 
 /* Reconnection advice for a client: how long to wait, and which other members to try. */
 struct push_reconnect {

@@ -152,7 +152,8 @@ bool push_is_secret_key(struct span key)
     return span_starts(key, keys_prefix(KEYS_SECRET));
 }
 
-bool push_secret_is_referenced(const struct links *references, struct span key, struct arena *arena)
+bool push_secret_is_referenced_by_config(const struct links *references, struct span key,
+                                         struct arena *arena)
 {
     struct span name_space, path;
     struct config_callbacks world = { .links = references };

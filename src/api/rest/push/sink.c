@@ -156,10 +156,10 @@ enum err rest_read_sink(const struct http_request *http, struct arena *arena, st
     struct kv_compare *idle = ARENA_NEW(arena, struct kv_compare);
     struct kv_op *op = ARENA_NEW(arena, struct kv_op);
     c->key = arena_copy(arena, c->part);
-    *idle = (struct kv_compare){ .key = sink_format_key(c->key, FEED_RUNNER, arena),
+    *idle = (struct kv_compare){ .key = sink_build_store_key(c->key, FEED_RUNNER, arena),
                                  .target = KV_IF_MOD };
     *op = (struct kv_op){ .type = KV_OP_DELETE,
-                          .del.key = sink_format_key(c->key, FEED_STATUS, arena) };
+                          .del.key = sink_build_store_key(c->key, FEED_STATUS, arena) };
     c->request.type = REQUEST_TXN;
     c->request.txn =
         (struct kv_txn){ .compares = idle, .n_compares = 1, .success = op, .n_success = 1 };

@@ -53,7 +53,7 @@ void service_parse_txn_changes(struct change_set *c, struct arena *arena)
 {
     size_t n = 0;
     for (size_t i = 0; i < c->list->n; i++)
-        n += change_item_targets_service(&c->list->items[i]);
+        n += change_item_is_service_registry_write(&c->list->items[i]);
     if (!n)
         return;
     struct service_changes *s = ARENA_NEW(arena, struct service_changes);
@@ -63,7 +63,7 @@ void service_parse_txn_changes(struct change_set *c, struct arena *arena)
     for (size_t i = 0; i < c->list->n; i++) {
         const struct jdoc *item = &c->list->items[i];
         struct config_errors faults = { .n = 0 };
-        if (!change_item_targets_service(item))
+        if (!change_item_is_service_registry_write(item))
             continue;
         s->items[s->n++] =
             (struct service_change){ .ask = service_parse_txn_item(item, verb_of(item), arena,
