@@ -200,7 +200,7 @@ static bool split_cookie(struct span cookie, struct span words[3])
  * is none. An earlier release used a single cookie for all logins, which is still accepted. */
 static bool find_login(struct call *call, struct span words[3])
 {
-    struct span state, cookie;
+    struct span state = SPAN_NONE, cookie;
     bool has_state = false;
     if (http_query(call->http.query, "state", &call->arena, &state, &has_state) != ERR_OK ||
         !has_state || !state.len)
