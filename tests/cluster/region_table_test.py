@@ -419,3 +419,18 @@ class Failures(unittest.TestCase):
         self.assertEqual([r["name"] for r in eu.get("regions")["regions"]], ["eu"])
         again = eu.cli("region", "remove", "us", "--force", status=1)
         self.assertIn("us was removed earlier", again)
+
+
+@pytest.mark.check
+class Rejoin(unittest.TestCase):
+    def test_a_rejoin_does_not_succeed_while_the_removal_is_pending(self) -> None:
+        """eu cannot know whether ap, which it does not hear, has let the removal pass."""
+        federation = self.enterContext(Federation(eu=1, us=1, ap=1))
+        eu, us, ap = federation.join()
+        ap.door.kill()
+        eu.door.kill()
+        eventually(lambda: us.ask("DELETE", "regions/eu?force=true&wait_ms=1").status == 504)
+        eventually(lambda: "pending" in [a["kind"] for a in us.get("regions")["alarms"]])
+        eu.door.start().wait_ready(PATIENCE)
+        eventually(lambda: b"is pending" in eu.ask("POST", "regions:rejoin?wait_ms=1").body)
+        ap.door.start().wait_ready(PATIENCE)

@@ -68,17 +68,36 @@ static const struct channel *find_split_channel(const struct region *r, struct s
     return NULL;
 }
 
-/* True if this region may have been removed without knowing it: every other region is either
- * unreachable or has a newer region table. */
+/* True if a connected region has a pending change of the region table that removes this region. A
+ * region that has not connected yet may already have committed that change. */
+static bool is_being_removed(struct region *r)
+{
+    struct region_table now, next;
+    for (size_t i = 0; i < r->channels.n; i++) {
+        const struct channel *c = r->channels.items[i];
+        if (c->up && regions_gossip_decode_tables(buf_all(&c->word), &r->n->turn, &now, &next) &&
+            next.epoch > region_active_table(r)->epoch &&
+            region_find_index_by_name(&next, region_own_name(r)) < 0)
+            return true;
+    }
+    return false;
+}
+
+/* True if this region may have been removed without knowing it: all other regions are unreachable,
+ * or one of them has a newer region table. */
 static bool may_be_removed(const struct region *r)
 {
     const struct region_table *table = region_active_table(r);
+    bool heard = false;
     for (size_t i = 0; i < table->n_regions; i++) {
         const struct remote_region *x = remote_region_find(r, table->regions[i].name);
-        if (remote_region_is_alive(r, x) && x->epoch <= table->epoch)
-            return false;
+        if (!remote_region_is_alive(r, x))
+            continue;
+        if (x->epoch > table->epoch)
+            return true;
+        heard = true;
     }
-    return table->n_regions > 1;
+    return !heard && table->n_regions > 1;
 }
 
 static void rejoin_propose(struct region *r, struct region_admin_task_run *t)
@@ -88,6 +107,9 @@ static void rejoin_propose(struct region *r, struct region_admin_task_run *t)
         region_admin_task_set_step(r, t, task_change_begin);
     else if (regions_local_region_is_drained(r->n->machine.regions))
         region_admin_task_propose_command(r, t, REGION_DO_DRAIN, false, task_await_adoption);
+    else if (is_being_removed(r))
+        EXPLAIN(t, "a removal of this region is pending. Withdraw it, or run the command again "
+                   "when it has finished");
     else if (may_be_removed(r))
         EXPLAIN(t, "no other region is heard, so this one cannot tell whether it was removed. "
                    "Check the network, then run the command again");
