@@ -9,6 +9,7 @@ import pytest
 
 from lib.cluster import Cluster, Member
 from lib.discovery import Request
+from lib.etcd_api import pb
 from lib.node import free_port, wait_until
 
 
@@ -29,7 +30,8 @@ def get(port: int, path: str) -> tuple[int, http.client.HTTPMessage, bytes]:
         return response.status, response.headers, response.read()
 
 
-def write(leader: Member, value: int) -> None:
+def write(cluster: Cluster, value: int) -> None:
+    leader = cluster.leader()
     assert Request(leader.port, "PUT", "/v1/config/a", {"value": value}).result()[0] < 300
     assert Request(leader.consul_port, "PUT", "/v1/kv/a", value).result()[0] == 200
 
@@ -46,17 +48,17 @@ def slow_down(cluster: Cluster, follower: Member, delay_ms: int) -> None:
 
 
 def test_a_read_with_a_staleness_limit_waits_for_a_delayed_write(cluster: Cluster) -> None:
-    leader, follower = cluster.leader(), cluster.followers()[0]
-    write(leader, 1)
+    follower = cluster.followers()[0]
+    write(cluster, 1)
     assert get(follower.port, "/v1/config/a?max_staleness_ms=1")[0] == 200
     slow_down(cluster, follower, 1500)
 
     headers = get(follower.port, "/v1/config/a")[1]
     assert int(headers["x-confman-age-ms"]) >= 1250
-    write(leader, 2)
+    write(cluster, 2)
     status, _, body = get(follower.port, "/v1/config/a?max_staleness_ms=500")
     assert (status, json.loads(body)["value"]) == (200, 2)
-    write(leader, 3)
+    write(cluster, 3)
     assert get(follower.consul_port, "/v1/kv/a?raw&max_stale=500ms")[2] == b"3"
 
 
@@ -68,3 +70,52 @@ def test_a_follower_behind_a_slow_link_is_stalled(cluster: Cluster) -> None:
     assert get(follower.port, "/health/ready")[0] == 503
     cluster.proxy.tell("delay", leader.number, follower.number, 0)
     wait_until(lambda: get(follower.port, "/health/ready")[0] == 200, 30, "the follower recovers")
+
+
+def test_only_the_reads_of_clients_count_as_slow_reads(cluster: Cluster) -> None:
+    """The followers' own requests for a read index are slow too, but no client waits for them."""
+    leader, followers = cluster.leader(), cluster.followers()
+    name = "etcd_server_slow_read_indexes_total"
+    before = {member.number: member.metrics()[name] for member in cluster.running()}
+    cluster.delay([leader.number], 300)
+    assert get(followers[0].port, "/v1/config/a?consistency=linearizable")[0] == 404
+    assert followers[0].metrics()[name] > before[followers[0].number]
+    assert leader.metrics()[name] == before[leader.number]
+
+
+def last_index(member: Member) -> float:
+    return member.metrics()["confman_raft_last_index"]
+
+
+@pytest.mark.check
+def test_members_recover_from_a_read_index_that_is_never_committed(cluster: Cluster) -> None:
+    """A leader is elected with a long uncommitted log, and confirms the end of that log as a read
+    index. It fails before it has replicated all of it, so the next leader's log is shorter."""
+    leader, followers = cluster.leader(), cluster.followers()
+    write(cluster, 1)
+    numbers = [follower.number for follower in followers]
+    cluster.separate(numbers, numbers)      # Only the same leader can win the next election.
+    cluster.separate([leader.number], numbers)
+    committed = last_index(leader)
+    with closing(leader.api()) as api:
+        puts = [api.Put.future(pb.PutRequest(key=b"large", value=bytes(500_000)), timeout=3)
+                for _ in range(80)]
+        assert all(put.exception() for put in puts)
+    wait_until(lambda: not any(m.metrics()["etcd_server_has_leader"] for m in cluster.running()),
+               30, "no member has a leader")
+    for number in numbers:
+        cluster.proxy.tell("reset", leader.number, number)
+        cluster.proxy.tell("delay", leader.number, number, 300)
+        cluster.proxy.tell("mend", leader.number, number)
+        cluster.proxy.tell("mend", number, leader.number)
+    wait_until(lambda: followers[0].metrics()["etcd_server_has_leader"], 30, "there is a leader")
+    read = Request(followers[0].port, "GET", "/v1/config/a?consistency=linearizable")
+    wait_until(lambda: last_index(followers[0]) >= min(committed + 30, last_index(leader)), 30,
+               "the follower has the read index and a part of the log")
+    leader.kill()
+    cluster.proxy.tell("heal")
+
+    assert read.result()[0] in (200, 503, 504)  # It may time out, but must not wait forever.
+    for follower in followers:
+        wait_until(lambda m=follower: int(get(m.port, "/v1/config/a")[1].get(
+            "x-confman-age-ms", 1000)) < 1000, 30, "the member's age is low again")

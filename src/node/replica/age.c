@@ -14,12 +14,16 @@ enum { CONFIRM_INTERVAL_MS = 200 };
 /* Advances to the time of `newest` once its index is applied. It remembers one index that is not
  * applied yet, and ignores newer ones meanwhile; otherwise a member that always lags slightly would
  * never appear to catch up. */
-static void advance(struct applied_time *t, struct raft_known newest, uint64_t applied)
+void applied_time_advance(struct applied_time *t, struct raft_known newest, uint64_t applied)
 {
     if (t->due.at_ms && t->due.index <= applied) {
         t->at_ms = t->due.at_ms;
         t->due.at_ms = 0;
     }
+    /* A new leader's read index can be an entry that is never committed, and the next leader's log
+     * may stay shorter than that. A later index that is lower therefore replaces it. */
+    if (newest.at_ms > t->due.at_ms && newest.index < t->due.index)
+        t->due.at_ms = 0;
     if (t->due.at_ms || newest.at_ms <= t->at_ms)
         return;
     if (newest.index <= applied)
@@ -34,8 +38,8 @@ void replica_update_staleness(struct node *n)
     struct raft_known known = raft_known(n->state.replica->raft);
     /* While a Raft update is being handled, the stored role may be out of date. */
     bool leads = replica_is_leader(n) && !n->state.replica->taking;
-    advance(&a->reported, known, n->machine.applied_index);
-    advance(&a->confirmed, leads ? known : a->read_index, n->machine.applied_index);
+    applied_time_advance(&a->reported, known, n->machine.applied_index);
+    applied_time_advance(&a->confirmed, leads ? known : a->read_index, n->machine.applied_index);
 }
 
 void replica_refresh_staleness(struct node *n)

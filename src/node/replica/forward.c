@@ -182,7 +182,7 @@ static void serve_batch(struct node *n, struct read_batch b)
         n->metrics.slow_reads += !r->lease && now - r->since_ms > SLOW_READ_MS;
         if (r->lease)
             leasing_process_renewal(n, (struct renewal){ r->waiter, r->peer, r->id, r->lease });
-        else if (r->waiter)
+        else
             waiter_deliver_read_index(r->waiter, ERR_OK);
     }
     VEC_CLOSE(&b.readers, &n->alloc);
@@ -194,7 +194,7 @@ static void serve_ready(struct node *n)
     size_t i = 0;
     while (i < f->batches.n && !transfer_is_loading_snapshot(n)) {
         struct read_batch b = f->batches.items[i];
-        if (!b.known || b.index > n->machine.applied_index) {
+        if (!b.known || (b.readers.n && b.index > n->machine.applied_index)) {
             i++;
             continue;
         }
@@ -217,13 +217,22 @@ static void requeue_batch(struct node *n, size_t i)
     VEC_CLOSE(&b.readers, &n->alloc);
 }
 
+/* Answers the other members' reads and removes them from the batch. Followers send such requests
+ * all the time, so they would pile up on a leader that cannot apply the index. */
 static void set_batch_index(struct node *n, struct read_batch *b, uint64_t index)
 {
+    size_t kept = 0;
     b->known = true;
     b->index = index;
-    for (size_t i = 0; i < b->readers.n; i++)
-        if (!b->readers.items[i].waiter && !b->readers.items[i].lease)
-            send_read_index(n, &b->readers.items[i], index);
+    b->term = n->state.replica->update.term;
+    for (size_t i = 0; i < b->readers.n; i++) {
+        struct reader r = b->readers.items[i];
+        if (r.waiter || r.lease)
+            b->readers.items[kept++] = r;
+        else
+            send_read_index(n, &r, index);
+    }
+    b->readers.n = kept;
 }
 
 void forward_on_raft_update(struct node *n, const struct raft_update *u)
@@ -303,13 +312,18 @@ static void forward_queued_reads(struct node *n)
 }
 
 /* Resends reads to the new leader. A former leader that hangs keeps its connection open but never
- * answers. */
+ * answers. A former leader's read index can also be an entry that is never committed. */
 static void redirect_reads(struct node *n)
 {
     struct forward *f = &n->state.replica->forward;
-    uint64_t leader = n->state.replica->update.leader;
+    const struct raft_update *u = &n->state.replica->update;
+    uint64_t leader = u->leader;
     for (size_t k = f->batches.n; leader && k-- > 0;) {
         const struct read_batch *b = &f->batches.items[k];
+        if (b->known && b->term != u->term && b->index > u->commit_index) {
+            requeue_batch(n, k);
+            continue;
+        }
         if (b->here || b->known)
             continue;
         struct ask a;

@@ -88,6 +88,7 @@ struct read_batch {
      * local Raft instance and not from another member. */
     bool known, here;
     uint64_t index; /* the readers are served once this index is applied */
+    uint64_t term;  /* this member's term when the index arrived */
     VEC(struct reader) readers;
 };
 

@@ -284,6 +284,7 @@ void proposer_expire_requests(struct node *n);
 void proposer_on_raft_timer(void *context);
 void proposer_on_commit_timer(void *context);
 
+void applied_time_advance(struct applied_time *t, struct raft_known newest, uint64_t applied);
 void replica_update_staleness(struct node *n); /* called when Raft may know a newer commit index */
 /* On a follower: requests a read index if none was requested recently. */
 void replica_refresh_staleness(struct node *n);

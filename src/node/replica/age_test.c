@@ -1,0 +1,25 @@
+/* Tests how a member's age follows the indexes that its leaders confirm. */
+#include "base/test.h"
+#include "node/replica/replica_int.h"
+
+TEST(age_advances_on_a_member_that_always_lags)
+{
+    struct applied_time t = { .at_ms = 0 };
+    applied_time_advance(&t, (struct raft_known){ 10, 1000 }, 9);
+    applied_time_advance(&t, (struct raft_known){ 20, 1200 }, 9);
+    EXPECT(t.at_ms == 0);
+    applied_time_advance(&t, (struct raft_known){ 30, 1400 }, 10);
+    EXPECT(t.at_ms == 1000);
+}
+
+/* A leader with uncommitted entries 11 to 100 confirms index 101 and fails. The next leader lacks
+ * those entries, so its log ends at 11. */
+TEST(age_advances_after_a_read_index_that_is_never_committed)
+{
+    struct applied_time t = { .at_ms = 500 };
+    applied_time_advance(&t, (struct raft_known){ 101, 1000 }, 10);
+    applied_time_advance(&t, (struct raft_known){ 11, 3000 }, 10);
+    EXPECT(t.at_ms == 500);
+    applied_time_advance(&t, (struct raft_known){ 11, 3000 }, 11);
+    EXPECT(t.at_ms == 3000);
+}
