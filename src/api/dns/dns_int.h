@@ -61,7 +61,7 @@ struct span dns_zone_join_first_query_labels(const struct lookup *l, size_t n_la
 /* Looks up a service. The first n labels of the queried name are "tag.name" or "_name._tag". */
 enum dns_code dns_zone_lookup_service(struct lookup *l, size_t n_labels);
 /* Looks up a service in the region that is best for the client's address (GeoDNS). */
-enum dns_code dns_zone_lookup_service_in_nearest_region(struct lookup *l, size_t n_labels);
+enum dns_code dns_zone_lookup_service_in_best_region(struct lookup *l, size_t n_labels);
 
 /* Executes the prepared query that the first n labels name. */
 enum dns_code dns_zone_lookup_prepared_query(struct lookup *l, size_t n_labels);

@@ -497,7 +497,7 @@ static struct geo_answer locate(struct lookup *l)
     return found;
 }
 
-enum dns_code dns_zone_lookup_service_in_nearest_region(struct lookup *l, size_t n_labels)
+enum dns_code dns_zone_lookup_service_in_best_region(struct lookup *l, size_t n_labels)
 {
     char room[DNS_NAME_MAX];
     struct catalog_region_query wish = { .here = l->view->catalog, .regions = l->view->regions };

@@ -155,7 +155,7 @@ static const struct kind {
 
 static const struct kind *kind_of(const struct lookup *l, size_t i)
 {
-    static const struct kind geo = { "geo", dns_zone_lookup_service_in_nearest_region };
+    static const struct kind geo = { "geo", dns_zone_lookup_service_in_best_region };
     if (l->view->geo && !l->pinned && label_is(l, i, geo.label))
         return &geo;
     for (size_t k = 0; k < sizeof(kinds) / sizeof(kinds[0]); k++)

@@ -80,8 +80,8 @@ void provisional_apply_writes_to_catalog(struct provisional *p,
 
 /* ---- entries ---- */
 
-void provisional_remove_pending_write(struct provisional *p,
-                                      struct provisional_instance_writes *writes, size_t index)
+void provisional_remove_entry(struct provisional *p, struct provisional_instance_writes *writes,
+                              size_t index)
 {
     struct provisional_entry *e = writes->entries.items[index];
     for (writes->entries.n--; index < writes->entries.n; index++)
@@ -131,7 +131,7 @@ static void supersede(struct provisional *p, struct provisional_instance_writes 
         bool needless = e->op == CATALOG_DEREGISTER || (old->slot == e->slot && at != first);
         if (old->verdict ? needless || e->op == CATALOG_REGISTER
                          : needless && !old->stamp && !e->verdict)
-            provisional_remove_pending_write(p, g, at);
+            provisional_remove_entry(p, g, at);
     }
 }
 
@@ -157,7 +157,7 @@ static bool is_known(struct provisional *p, struct provisional_instance_writes *
             continue;
         if (!e->estimated || head->estimated)
             return true;
-        provisional_remove_pending_write(p, g, i);
+        provisional_remove_entry(p, g, i);
         break;
     }
     return false;
@@ -258,7 +258,7 @@ void provisional_on_heartbeat(struct provisional *p, const struct catalog_instan
     for (size_t k = g->entries.n; k-- > 0;)
         if (g->entries.items[k]->verdict &&
             provisional_get_entry_body(p, g->entries.items[k]).write.on)
-            provisional_remove_pending_write(p, g, k);
+            provisional_remove_entry(p, g, k);
 }
 
 static bool is_last_healthy(const struct catalog_instance *i)
@@ -303,7 +303,7 @@ void provisional_record_leaderless_probe_result(struct provisional *p,
     bool open_port = report->look && report->status != CATALOG_CRITICAL;
     if (open_port || report->status == c->status) {
         if (old && (open_port || old->failures))
-            provisional_remove_pending_write(p, g, at);
+            provisional_remove_entry(p, g, at);
         return;
     }
     if (report->status == CATALOG_CRITICAL) {
@@ -327,7 +327,7 @@ void provisional_show_pending_writes_in_catalog(struct provisional *p, bool has_
          (g = (struct provisional_instance_writes *)tree_path_next(&path));) {
         for (size_t k = g->entries.n; has_leader && k-- > 0;)
             if (g->entries.items[k]->verdict)
-                provisional_remove_pending_write(p, g, k);
+                provisional_remove_entry(p, g, k);
         if (!has_leader)
             g->waiting_ms = PROVISIONAL_NEVER;
         if (g->stale)
@@ -377,7 +377,7 @@ void provisional_writes_close(struct provisional *p)
         struct provisional_instance_writes *g =
             (struct provisional_instance_writes *)p->groups.root;
         while (g->entries.n)
-            provisional_remove_pending_write(p, g, g->entries.n - 1);
+            provisional_remove_entry(p, g, g->entries.n - 1);
         provisional_apply_writes_to_catalog(p, g);
     }
     map_close(&p->arrivals);

@@ -282,7 +282,7 @@ static void match_own_proposal(struct provisional *p, struct provisional_instanc
     if (done == SIZE_MAX)
         return;
     *a = (struct provisional_write_time){ g->entries.items[done]->accepted_ms, true };
-    provisional_remove_pending_write(p, g, done);
+    provisional_remove_entry(p, g, done);
     p->stats.merges++;
 }
 

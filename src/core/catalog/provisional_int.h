@@ -74,8 +74,8 @@ provisional_find_instance_writes(struct provisional *p, const struct catalog_key
 /* Adds an entry with the fields of `head` and a copy of the encoded write `body`. */
 enum err provisional_insert_entry(struct provisional *p, struct provisional_entry head,
                                   struct span body) MUST_CHECK;
-void provisional_remove_pending_write(struct provisional *p,
-                                      struct provisional_instance_writes *writes, size_t index);
+void provisional_remove_entry(struct provisional *p, struct provisional_instance_writes *writes,
+                              size_t index);
 /* Updates the catalog to show one instance's pending writes. Frees the group if it has none. */
 void provisional_apply_writes_to_catalog(struct provisional *p,
                                          struct provisional_instance_writes *writes);

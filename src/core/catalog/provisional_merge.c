@@ -591,7 +591,7 @@ void provisional_remove_merged_writes(struct provisional *p, struct span group, 
         return;
     for (size_t i = g->entries.n; i-- > 0;)
         if (g->entries.items[i]->number <= newest)
-            provisional_remove_pending_write(p, g, i);
+            provisional_remove_entry(p, g, i);
     g->waiting_ms = PROVISIONAL_NEVER;
     p->stats.merges++;
     provisional_apply_writes_to_catalog(p, g);

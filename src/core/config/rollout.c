@@ -304,7 +304,7 @@ static const char *check_staged(const struct rollout_plan *p, bool wave_limits)
      * could include all the other clients at once. An upgraded cluster prevents that by limiting
      * the number of clients per wave. An older one cannot, so there the first wave must select by
      * label. */
-    if (!wave_limits && p->reporters && rollout_plan_changes_any_flag_or_config(p, false) &&
+    if (!wave_limits && p->reporters && rollout_plan_has_change_of_kind(p, false) &&
         !(p->n_waves && ((p->waves->where && p->waves->where->n) || p->waves->each.len)))
         return "a guard requires a rollout in stages: until all members are upgraded, a rollout "
                "with reporters must begin with a wave that selects by label";

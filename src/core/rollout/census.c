@@ -151,7 +151,7 @@ void rollout_sort_and_dedup_clients(struct rollout_census *c, struct arena *aren
 
 /* ---- units ---- */
 
-bool rollout_client_is_in_group_and_not_gone(const struct rollout_client *c)
+bool rollout_client_is_participant(const struct rollout_client *c)
 {
     return (c->flags & (ROLLOUT_IS_UNIT | ROLLOUT_IS_GONE)) == ROLLOUT_IS_UNIT;
 }
@@ -164,7 +164,7 @@ bool rollout_next_client_group(const struct rollout_state *s, const struct rollo
         const struct rollout_client *x = &c->clients[*cursor];
         if (out->first && x->place.bucket != out->place.bucket)
             break;
-        if (!rollout_client_is_in_group_and_not_gone(x) || (c->only && x->environment != c->only))
+        if (!rollout_client_is_participant(x) || (c->only && x->environment != c->only))
             continue;
         bool in = rollout_first_wave_for_client(s, x->place) > 0;
         out->first = out->first ? out->first : x;
@@ -213,7 +213,7 @@ static void count_left_units(const struct rollout_state *s, const struct rollout
         bool lately = false, connected = false;
         for (; i < c->n && c->clients[i].place.bucket == place.bucket; i++) {
             lately = lately || c->clients[i].flags & ROLLOUT_LEFT_LATELY;
-            connected = connected || rollout_client_is_in_group_and_not_gone(&c->clients[i]);
+            connected = connected || rollout_client_is_participant(&c->clients[i]);
         }
         left[rollout_first_wave_for_client(s, place) > 0] += lately && !connected;
     }

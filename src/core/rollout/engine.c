@@ -233,8 +233,7 @@ static bool open_wave(struct step_context *x)
             s, "wave", SPAN("no connected client matches the next wave"), x->f->wall_ms);
     goal = pick_remote_canaries(x, goal);
     s->bounds[s->n_waves++] = 0;
-    set_goal(x, goal ? goal
-                     : ROLLOUT_BOUND_ALL * rollout_wave_share_of_users(w) / ROLLOUT_SHARE_SCALE);
+    set_goal(x, goal ? goal : ROLLOUT_BOUND_ALL * rollout_wave_fraction(w) / ROLLOUT_SHARE_SCALE);
     s->n_approvals = 0;
     enter_phase(x, ROLLOUT_GOING, "wave", rollout_wave_name(w, x->arena));
     fill_wave(x);

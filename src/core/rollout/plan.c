@@ -406,7 +406,7 @@ bool rollout_wave_targets_all_clients(const struct rollout_wave *w)
 
 /* The users of a feature flag cannot be counted, so a wave whose size is a count is treated as
  * 1%. */
-int64_t rollout_wave_share_of_users(const struct rollout_wave *w)
+int64_t rollout_wave_fraction(const struct rollout_wave *w)
 {
     return w->count ? ROLLOUT_SHARE_SCALE / 100 : w->share ? w->share : ROLLOUT_SHARE_SCALE;
 }
@@ -430,7 +430,7 @@ const char *rollout_wave_name(const struct rollout_wave *w, struct arena *arena)
     if (w->count && !w->flags)
         buf_format(&b, "%lld unit%s", (long long)w->count, w->count > 1 ? "s" : "");
     else if (w->count || w->share)
-        buf_format(&b, "%g%%", (double)rollout_wave_share_of_users(w) / 100);
+        buf_format(&b, "%g%%", (double)rollout_wave_fraction(w) / 100);
     if (b.len && (w->flags || w->where))
         buf_text(&b, " of ");
     if (w->flags)
@@ -449,7 +449,7 @@ struct span rollout_plan_zone_label_name(const struct rollout_plan *p)
 }
 
 /* Config keys sort before flag keys, so checking the first or last change is enough. */
-bool rollout_plan_changes_any_flag_or_config(const struct rollout_plan *p, bool is_flag)
+bool rollout_plan_has_change_of_kind(const struct rollout_plan *p, bool is_flag)
 {
     return p->changes[is_flag ? p->n_changes - 1 : 0].flag == is_flag;
 }

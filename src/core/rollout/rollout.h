@@ -163,7 +163,7 @@ bool rollout_wave_targets_all_clients(const struct rollout_wave *w);
 /* Returns a description of the wave, such as "zone b". */
 const char *rollout_wave_name(const struct rollout_wave *w, struct arena *arena);
 /* True if the plan changes any flag (if is_flag is true) or any config (if it is false). */
-bool rollout_plan_changes_any_flag_or_config(const struct rollout_plan *p, bool is_flag);
+bool rollout_plan_has_change_of_kind(const struct rollout_plan *p, bool is_flag);
 /* Returns the number of approvals that each wave needs. */
 int64_t rollout_approvals_needed(const struct rollout_plan *p);
 /* Returns the checksum of a version's type and value, or 0 for NULL. */

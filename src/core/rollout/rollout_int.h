@@ -30,7 +30,7 @@ bool rollout_time_window_is_valid(struct span hours);
  * "where" filter gives for that label. */
 bool rollout_label_matches(const struct jdoc *want, struct span value);
 /* Returns the wave's share of users or hash buckets, out of ROLLOUT_SHARE_SCALE. */
-int64_t rollout_wave_share_of_users(const struct rollout_wave *w);
+int64_t rollout_wave_fraction(const struct rollout_wave *w);
 
 /* ---- census.c ---- */
 
@@ -40,7 +40,7 @@ struct rollout_client_group {
     struct rollout_client_bucket place;
     bool in, speaks, subscribes;
 };
-bool rollout_client_is_in_group_and_not_gone(const struct rollout_client *c);
+bool rollout_client_is_participant(const struct rollout_client *c);
 /* Stores the next client group of `c` in *out. *cursor starts at 0. Returns false at
  * the end. */
 bool rollout_next_client_group(const struct rollout_state *s, const struct rollout_census *c,

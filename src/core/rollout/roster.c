@@ -271,7 +271,7 @@ static void merge_with_successor(struct update *u, size_t at)
 
 static bool is_tracked(const struct update *u, const struct rollout_client *c)
 {
-    return rollout_client_is_in_group_and_not_gone(c) && !(c->flags & ROLLOUT_POLLS) &&
+    return rollout_client_is_participant(c) && !(c->flags & ROLLOUT_POLLS) &&
            rollout_first_wave_for_client(u->state, c->place);
 }
 

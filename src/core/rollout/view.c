@@ -238,7 +238,7 @@ void rollout_parse_key_environment_and_name(struct span key, struct span *enviro
  * hashed, and matches only waves that have no percentage. */
 static void wave_rule(const struct rollout_plan *p, const struct rollout_wave *w, struct buf *out)
 {
-    long long share = rollout_wave_share_of_users(w);
+    long long share = rollout_wave_fraction(w);
     buf_text(out, "{\"and\":[true");
     for (uint32_t i = 0; w->where && i < w->where->n; i++) {
         const struct jdoc *want = &w->where->items[i];

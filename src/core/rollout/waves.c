@@ -240,7 +240,7 @@ struct application {
 static struct application *application_of(struct map *all, const struct rollout_client *x,
                                           struct arena *arena)
 {
-    if (!rollout_client_is_in_group_and_not_gone(x) || !(x->flags & ROLLOUT_RESTARTS))
+    if (!rollout_client_is_participant(x) || !(x->flags & ROLLOUT_RESTARTS))
         return NULL;
     uint64_t hash = hash_bytes(x->client, 0);
     if (!map_get(all, hash))
@@ -420,7 +420,7 @@ static bool hosts_are_inseparable(const struct wave_builder *b,
     bool spans_hosts = false, equal = true, missing = true;
     for (size_t i = 0; i < n; i++) {
         const struct rollout_client *x = &clients[i];
-        if (!rollout_client_is_in_group_and_not_gone(x))
+        if (!rollout_client_is_participant(x))
             continue;
         if (!unit || x->place.bucket != unit->place.bucket) {
             equal = !unit;
@@ -469,7 +469,7 @@ static void replace_first_wave(struct wave_builder *x, int64_t next_share)
 {
     if (!x->asked->guarded || !x->asked->n_waves)
         return;
-    int64_t share = rollout_wave_share_of_users(x->asked->waves);
+    int64_t share = rollout_wave_fraction(x->asked->waves);
     if (share > ROLLOUT_SHARE_SCALE / 100)
         share = ROLLOUT_SHARE_SCALE / 100;
     if (share < next_share)
@@ -490,7 +490,7 @@ static const char *add_for_flags(struct wave_builder *x)
         if (rollout_wave_targets_all_clients(w) || w->each.len || (first && w->where))
             continue;
         if (i && x->n == first)
-            replace_first_wave(x, rollout_wave_share_of_users(w));
+            replace_first_wave(x, rollout_wave_fraction(w));
         add_wave(x, *w);
     }
     bool at_once = x->asked->n_waves && rollout_wave_targets_all_clients(x->asked->waves);
@@ -512,7 +512,7 @@ enum err rollout_expand_requested_waves(struct rollout_plan *p, const struct rol
     struct wave_builder x = {
         .asked = p, .census = c, .arena = arena, .regions = regions, .end = ROLLOUT_WAVES_MAX
     };
-    *why = rollout_plan_changes_any_flag_or_config(p, false) ? add_for_configs(&x) : NULL;
+    *why = rollout_plan_has_change_of_kind(p, false) ? add_for_configs(&x) : NULL;
     if (*why)
         return ERR_ROLLOUT_REACHES_NOBODY;
     if (p->guarded && (hosts_are_inseparable(&x, c->clients, c->n) ||
@@ -522,7 +522,7 @@ enum err rollout_expand_requested_waves(struct rollout_plan *p, const struct rol
             "on all clients, so all hosts would change at once";
         return ERR_GUARD_ROLLOUT;
     }
-    *why = rollout_plan_changes_any_flag_or_config(p, true) ? add_for_flags(&x) : NULL;
+    *why = rollout_plan_has_change_of_kind(p, true) ? add_for_flags(&x) : NULL;
     if (x.over)
         *why = "these come to more than 20 waves, with the last one for everybody";
     if (*why)

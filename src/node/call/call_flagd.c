@@ -16,7 +16,7 @@ static void open_stream(struct call *call)
     struct span document;
     enum err e = cluster_can_serve_reads(call->node) ? call_authorize_kv_request(call, &f->request)
                                                      : ERR_UNHEALTHY;
-    if (e == ERR_OK && replica_is_stuck_applying_entries(call->node))
+    if (e == ERR_OK && replica_is_stalled(call->node))
         e = ERR_UNHEALTHY;
     if (e == ERR_OK)
         e = call_admit_stream(call, &f->request);

@@ -281,8 +281,7 @@ bool call_authorize_rest(struct call *call)
     if (e == ERR_OK && rest_is_event_stream(call->rest))
         e = call_admit_stream(call, r);
     if (e == ERR_OK && rest_is_event_stream(call->rest))
-        e = replica_is_stuck_applying_entries(n) ? ERR_UNHEALTHY
-                                                 : n->subsystems.hooks->stream_admit(call);
+        e = replica_is_stalled(n) ? ERR_UNHEALTHY : n->subsystems.hooks->stream_admit(call);
     if (e != ERR_OK && r->type == REQUEST_SNAPSHOT)
         audit_log_request_outcome(call, r, e);
     if (e != ERR_OK)

@@ -189,7 +189,7 @@ bool health_page_respond(struct call *call, const struct http_request *r)
         read(call, ERR_STOPPED);
     else if (reads && transfer_is_loading_snapshot(n))
         read(call, ERR_UNHEALTHY);
-    else if (reads && replica_is_stuck_applying_entries(n))
+    else if (reads && replica_is_stalled(n))
         read(call, ERR_UNHEALTHY);
     else if (reads && !replica_leader_id(n))
         read(call, ERR_NO_LEADER);

@@ -810,7 +810,7 @@ static enum err check_auth_is_optional(const struct node *n)
  * caller accepts old data, by setting a maximum staleness or etcd's serializable flag. */
 static enum err store_check_stalled(struct call *call, const struct request *r)
 {
-    if (!replica_is_stuck_applying_entries(call->node))
+    if (!replica_is_stalled(call->node))
         return ERR_OK;
     bool local = (r->type == REQUEST_RANGE || r->type == REQUEST_TXN) && r->serializable &&
                  !request_writes(r) && !call->bounded && (call->rest || call_flagd(call));

@@ -18,9 +18,9 @@ static bool awaits_vote(const struct node *n)
 /* Returns why this member's state is too old to serve, or NULL. */
 static const char *why_behind(const struct node *n)
 {
-    if (replica_is_stuck_applying_entries(n) && replica_is_leader(n))
+    if (replica_is_stalled(n) && replica_is_leader(n))
         return "it cannot write its log, and has fallen behind its followers";
-    if (replica_is_stuck_applying_entries(n))
+    if (replica_is_stalled(n))
         return replica_is_out_of_space(n) ? "it has no space, and has stopped following the leader"
                                           : "it has stopped following the leader";
     if (cluster_awaits_region(n))

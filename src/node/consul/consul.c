@@ -204,7 +204,7 @@ static void respond_from_catalog(struct consul_query *q, const struct catalog *c
 bool consul_query_result_has_changed(const struct consul_query *q, const struct catalog *c)
 {
     if (q->call.kind == CONSUL_KEYS)
-        return consul_keys_changed_since_query_index(q);
+        return consul_query_keys_may_have_changed(q);
     return c && (q->call.kind != CONSUL_STATE || index_for_client(q, c) != q->call.index);
 }
 

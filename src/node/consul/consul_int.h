@@ -203,7 +203,7 @@ void consul_handle_catalog_write(struct call *call); /* handles catalog/register
 /* Sets the resources and consistency in q->request. */
 void consul_keys_set_acl_resources(struct consul_query *q);
 void consul_keys_handle_request(struct consul_query *q);
-bool consul_keys_changed_since_query_index(const struct consul_query *q);
+bool consul_query_keys_may_have_changed(const struct consul_query *q);
 
 /* Keeps the first `limit` keys that the caller may read. */
 void consul_keep_only_readable_keys(struct consul_query *q, struct kv_range_result *found,

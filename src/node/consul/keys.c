@@ -78,7 +78,7 @@ static bool any_key_is_newer(const struct consul_query *q)
     return q->call.index < (uint64_t)consul_newest_key_revision(q->owner->node);
 }
 
-bool consul_keys_changed_since_query_index(const struct consul_query *q)
+bool consul_query_keys_may_have_changed(const struct consul_query *q)
 {
     if (q->call.op == CONSUL_EVENT_LIST)
         /* This function does not examine user events. Return true, so that a query for events runs
@@ -251,8 +251,8 @@ static void respond_to_read(struct consul_query *q)
         return;
     }
     bool ahead = q->call.index > (uint64_t)kv_revision(q->owner->node->machine.kv);
-    bool same = q->request.timed_out && q->call.blocks && !ahead &&
-                !consul_keys_changed_since_query_index(q);
+    bool same =
+        q->request.timed_out && q->call.blocks && !ahead && !consul_query_keys_may_have_changed(q);
     uint64_t index = same ? q->call.index : index_of(q);
     if (!is_session_query(q) && q->call.recurse && !q->call.keys &&
         admit_estimate_pairs_size(found.items, found.n, false) > LARGE_TREE_BYTES) {
@@ -278,7 +278,7 @@ static void read_keys(struct consul_query *q)
     bool ahead = q->call.index > (uint64_t)kv_revision(n->machine.kv);
     int64_t wait_ms = ahead ? consul_remaining_wait_for_client_index_ms(q) : q->call.wait_ms;
     if (!q->call.blocks || q->request.timed_out ||
-        (ahead ? wait_ms <= 0 : consul_keys_changed_since_query_index(q)) || is_stale_miss(q))
+        (ahead ? wait_ms <= 0 : consul_query_keys_may_have_changed(q)) || is_stale_miss(q))
         respond_to_read(q);
     else
         consul_suspend_blocking_query(q, is_tree(q) ? CONSUL_OF_TREE : CONSUL_OF_KEY, SPAN_NONE,

@@ -54,7 +54,7 @@ void enroll_reset_root_password_if_requested(struct node *n)
     struct request r = { .type = REQUEST_USER_PASSWORD,
                          .author = SPAN("reset-root"),
                          .auth_revision = REQUEST_BY_NODE };
-    if (reset->waiter.waiting || !replica_leader_id(n) || replica_is_stuck_applying_entries(n))
+    if (reset->waiter.waiting || !replica_leader_id(n) || replica_is_stalled(n))
         return;
     r.auth.user = SPAN("root");
     r.auth.hash = enroll_read_tls_file(n, ENROLL_RESET_FILE, &n->turn);

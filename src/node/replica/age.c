@@ -76,7 +76,7 @@ static bool is_behind(const struct node *n)
     return !t->at_ms || t->at_ms < before_ms;
 }
 
-bool replica_is_stuck_applying_entries(const struct node *n)
+bool replica_is_stalled(const struct node *n)
 {
     return n->state.replica->age.stalled && is_behind(n);
 }

@@ -362,7 +362,7 @@ void forward_process_reads(struct node *n)
         forward_queued_reads(n);
     replica_update_staleness(n); /* so that the responses report the age of their read index */
     serve_ready(n);
-    if (replica_is_stuck_applying_entries(n))
+    if (replica_is_stalled(n))
         fail_stalled_reads(n);
 }
 

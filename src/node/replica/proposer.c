@@ -186,7 +186,7 @@ enum err replica_propose_planned(struct node *n, const struct request *r, struct
 
 enum err replica_propose_txn(struct node *n, const struct txn *t)
 {
-    if (replica_is_stuck_applying_entries(n) && !replica_is_leader(n))
+    if (replica_is_stalled(n) && !replica_is_leader(n))
         return ERR_UNHEALTHY;
     struct request r = txn_to_request(t, true);
     enum err e = request_check(&r, &n->turn);

@@ -74,8 +74,8 @@ bool replica_is_caught_up(struct node *n);
 /* True if there is a leader, but this member has been unable to apply newly committed entries for
  * about five seconds. Other members have newer data, so this member must not serve its state as
  * current. */
-bool replica_is_stuck_applying_entries(const struct node *n);
-/* Like replica_is_stuck_applying_entries, for any member, based on that member's reports of the
+bool replica_is_stalled(const struct node *n);
+/* Like replica_is_stalled, for any member, based on that member's reports of the
  * last few seconds. */
 bool replica_member_is_stalled(const struct node *n, uint64_t id);
 /* True if another member has answered in the last seconds. A frozen process stays connected, but

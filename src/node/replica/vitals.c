@@ -125,7 +125,7 @@ static void vote_on_clock(struct node *n)
 static enum fitness own_fitness(const struct node *n)
 {
     const struct space *s = &n->state.replica->space;
-    if (replica_is_stuck_applying_entries(n))
+    if (replica_is_stalled(n))
         return UNFIT_STALLED;
     if (s->disk_low)
         return s->log_blocked ? UNFIT_DISK_FULL : UNFIT_DISK_LOW;
@@ -142,8 +142,7 @@ bool member_health_is_fit_to_lead(const struct node *n)
 bool replica_member_is_stalled(const struct node *n, uint64_t id)
 {
     const struct member_vitals *v = answer_of(n, id, FITNESS_VALID_MS);
-    return id == n->header.member_id ? replica_is_stuck_applying_entries(n)
-                                     : v && v->fitness == UNFIT_STALLED;
+    return id == n->header.member_id ? replica_is_stalled(n) : v && v->fitness == UNFIT_STALLED;
 }
 
 bool replica_full_disks_prevent_quorum(const struct node *n)

@@ -15,7 +15,7 @@ void region_admin_task_set_step(struct region *r, struct region_admin_task_run *
     region_schedule_replication_timer(r, 0);
 }
 
-uint64_t region_current_table_version(const struct region *r)
+uint64_t region_current_table_epoch(const struct region *r)
 {
     return region_active_table(r) ? region_active_table(r)->epoch : 0;
 }
@@ -482,7 +482,7 @@ void region_admin_tasks_step(struct region *r)
         CHECK(!t->proposer.waiter.waiting);
         r->tasks.items[i] = r->tasks.items[--r->tasks.n];
         t->result.detail = t->detail;
-        t->result.epoch = region_current_table_version(r);
+        t->result.epoch = region_current_table_epoch(r);
         if (t->done)
             t->done(t->context, &t->result);
         task_free(r, t);

@@ -36,7 +36,7 @@ struct region_admin_task_run {
 void region_admin_task_finish(struct region_admin_task_run *t, enum err e);
 void region_admin_task_set_step(struct region *r, struct region_admin_task_run *t, task_step *step);
 /* Returns the epoch of the region table, or 0 if there is no table. */
-uint64_t region_current_table_version(const struct region *r);
+uint64_t region_current_table_epoch(const struct region *r);
 /* Proposes a command. `next` runs once it is applied. */
 void region_admin_task_propose_command(struct region *r, struct region_admin_task_run *t,
                                        enum region_command_kind kind, bool flag, task_step *next);

@@ -26,7 +26,7 @@ void task_await_adoption(struct region *r, struct region_admin_task_run *t)
         const struct remote_region *x =
             remote_region_find(r, region_active_table(r)->regions[i].name);
         if (region_is_reachable(r, x) &&
-            (x->epoch < region_current_table_version(r) || x->state == FEED_JOINING)) {
+            (x->epoch < region_current_table_epoch(r) || x->state == FEED_JOINING)) {
             EXPLAIN(t, "%s is still catching up", x->channel.name);
             settled = false;
         }
@@ -235,7 +235,7 @@ static void change_confirm(struct region *r, struct region_admin_task_run *t)
     enum err refused = regions_last_proposal_rejection(table, &by);
     if (is_target(r, &t->task.change)) {
         region_admin_task_set_step(r, t, change_switch);
-    } else if (region_current_table_version(r) > t->epoch && in_force(r, &t->task.change)) {
+    } else if (region_current_table_epoch(r) > t->epoch && in_force(r, &t->task.change)) {
         region_admin_task_set_step(r, t, task_await_adoption);
     } else if (regions_proposed_table(table) || t->task.change.kind == REGION_CHANGE_REJOIN) {
         region_admin_task_explain_missing_acks(r, t);
@@ -246,7 +246,7 @@ static void change_confirm(struct region *r, struct region_admin_task_run *t)
     } else if (refused != ERR_OK) {
         EXPLAIN(t, "%.*s has refused: %s", SPAN_ARG(by), err_native_text(refused));
         region_admin_task_finish(t, refused);
-    } else if (region_current_table_version(r) >
+    } else if (region_current_table_epoch(r) >
                t->epoch) { /* another region changed the table first */
         region_admin_task_set_step(r, t, task_change_begin);
     } else {
@@ -431,7 +431,7 @@ void task_change_begin(struct region *r, struct region_admin_task_run *t)
     }
     if (c->kind == REGION_CHANGE_REMOVE && c->force)
         keep_pending_removals(r, t);
-    t->epoch = region_current_table_version(r);
+    t->epoch = region_current_table_epoch(r);
     t->task.change.upgraded =
         t->task.change.kind == REGION_CHANGE_FOUND && r->n->machine.level >= MACHINE_LEVEL_REGIONS;
     t->proposed = propose_change(r, &t->task.change, &t->proposer.waiter);

@@ -235,7 +235,7 @@ static void try_gates(void *context)
             continue;
         *g = (struct rollout_gate_query){ .heard = on_gate_trial, .context = a };
         struct rollout_gate_result said =
-            !rollout_plan_changes_any_flag_or_config(&r->plan, false) &&
+            !rollout_plan_has_change_of_kind(&r->plan, false) &&
                     rollout_promql_uses_host_list_variables(r->plan.gates[i].text)
                 ? rollout_make_gate_result(ROLLOUT_HOLDS,
                                            "flags go by users, so $in and $out have no hosts")

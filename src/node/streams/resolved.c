@@ -641,8 +641,7 @@ void resolved_views_tick(struct node *n)
     for (struct ring *r = x->current.next, *next; r != &x->current; r = next) {
         struct snapshot *s = r->owner;
         next = r->next;
-        if ((s->expires_ms && s->expires_ms <= loop_now_ms(n->loop)) ||
-            replica_is_stuck_applying_entries(n))
+        if ((s->expires_ms && s->expires_ms <= loop_now_ms(n->loop)) || replica_is_stalled(n))
             snapshot_outdate(x, s);
     }
 }

@@ -174,7 +174,7 @@ static void tick(struct node *n)
     if (cluster_is_leaderless(n))
         watch_stream_end_on_leader_loss(n);
     /* End the streams of a stalled member, so that clients move to one that receives changes. */
-    if (replica_is_stuck_applying_entries(n))
+    if (replica_is_stalled(n))
         stop_all(n);
     follow_region_table(n);
     watch_stream_end_if_ahead_of_store(n);
