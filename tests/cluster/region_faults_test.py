@@ -680,6 +680,29 @@ class Homes(Regions):
         self.assertEqual(set(shared(us.door)), {"stays", "too"})
         us.do("PUT", "config/pool", dict(value=1))
 
+    def test_refusals_name_the_drained_region(self) -> None:
+        eu, us = self.regions(eu=1, us=1)
+        eu.cli("region", "share", "h/", "home")
+        self.all.settle()
+        eu.cli("region", "drain", "eu")
+        self.assertIn("region is eu, the home of h/", us.cli("put", "h/a", "1", status=3))
+        refusal = us.ask("PUT", "config/pool", dict(value=1)).json
+        self.assertEqual(refusal["code"], "region_drained")
+        self.assertIn("region is eu, the home of confman/", refusal["detail"])
+        us.cli("region", "home", "h/", "us")
+        us.cli("put", "h/a", "1")
+        self.assertIn("eu is drained and cannot become the home",
+                      us.cli("region", "home", "h/", "eu", status=1))
+
+    def test_a_home_that_cannot_reach_its_successor_suggests_a_forced_move(self) -> None:
+        eu, us = self.regions(eu=1, us=1)
+        self.cut(eu, us)
+        alarm(eu, "away")
+        refusal = eu.cli("region", "home", "confman/", "us", status=1)
+        self.assertIn("eu cannot reach us", refusal)
+        self.assertIn("confman region home confman/ us --force", refusal)
+        self.assertNotIn("region remove", refusal)
+
     def test_a_home_moves_by_itself_only_when_a_majority_misses_it(self):
         eu, us, ap = self.regions("--region-failover-seconds=5", eu=1, us=1, ap=1)
         self.cut(eu, us)

@@ -289,6 +289,28 @@ static void home_wait(struct region *r, struct region_admin_task_run *t)
         EXPLAIN(t, "%.*s has not taken the home yet", SPAN_ARG(t->task.region));
 }
 
+/* Explains why the home cannot move to the task's region. The request may have been forwarded from
+ * that very region over a link that works in one direction, so the text names both regions and does
+ * not suggest removing either. */
+static void explain_refused_move(struct region *r, struct region_admin_task_run *t, bool drained)
+{
+    struct span own = region_own_name(r), target = t->task.region;
+    if (drained)
+        EXPLAIN(t,
+                "%.*s is drained and cannot become the home. To undo the drain, run there: "
+                "confman region rejoin",
+                SPAN_ARG(target));
+    else if (region_find_nearest_relay_region(r, target, 0))
+        region_format_unreachable_error(r, "", target, t->detail);
+    else
+        EXPLAIN(t,
+                "%.*s cannot reach %.*s, so the home was not moved. Bring that region back, or "
+                "repair the link. If it is %.*s that is cut off, run: "
+                "confman region home %.*s %.*s --force",
+                SPAN_ARG(own), SPAN_ARG(target), SPAN_ARG(own), SPAN_ARG(t->task.prefix),
+                SPAN_ARG(target));
+}
+
 static void home_begin(struct region *r, struct region_admin_task_run *t)
 {
     bool here = span_equal(t->task.region, region_own_name(r));
@@ -311,8 +333,7 @@ static void home_begin(struct region *r, struct region_admin_task_run *t)
     bool reached = region_is_reachable_for_table_change(
         r, x, &(struct region_change){ .prefix = rule->prefix });
     if (!here && (!reached || x->state == FEED_DRAINED)) {
-        if (!reached)
-            region_format_unreachable_error(r, "", t->task.region, t->detail);
+        explain_refused_move(r, t, reached);
         region_admin_task_finish(t, reached ? ERR_REGION_DRAINED : ERR_REGION_UNREACHABLE);
         return;
     }

@@ -39,10 +39,36 @@ static const char *kind_text(const struct call *call, struct span key)
     return texts[region_get_key_placement(call->node->machine.regions, key).kind];
 }
 
+/* Rejects a write in a drained region. If this region is the key's home, the write may have been
+ * forwarded from another region, so the error names this one. The compatible APIs get that after
+ * the standard text, by which their clients recognize the error. */
+static void refuse_drained(struct call *call, struct span key)
+{
+    const struct regions *regions = call->node->machine.regions;
+    struct region_key_placement place = region_get_key_placement(regions, key.len ? key : HOME_KEY);
+    if (place.kind != REGION_HOME) {
+        call_end(call, ERR_REGION_DRAINED);
+        return;
+    }
+    struct buf b;
+    buf_open(&b, &call->node->alloc);
+    buf_format(&b,
+               "the drained region is %.*s, the home of %.*s; move the home with confman "
+               "region home %.*s REGION, or undo the drain with confman region rejoin in %.*s",
+               TEXT(place.home), TEXT(place.rule), TEXT(place.rule), TEXT(place.home));
+    const char *text = arena_take_text(&call->arena, &b);
+    if (call->method || call_vault(call))
+        routing_reject_call(call, ERR_REGION_DRAINED, "%s", text);
+    else
+        call_refuse_http(call, ERR_REGION_DRAINED, text);
+}
+
 static void reject_with_verdict(struct call *call, const struct region_verdict *v)
 {
     if (v->err == ERR_REGION_ABSENT)
         refuse_absent(call, v->key);
+    else if (v->err == ERR_REGION_DRAINED)
+        refuse_drained(call, v->key);
     else if (v->err == ERR_REGION_MIXED)
         routing_reject_call(call, v->err, "%.*s %s%.*s, %.*s %s%.*s", TEXT(v->key),
                             kind_text(call, v->key), TEXT(v->home), TEXT(v->other_key),
