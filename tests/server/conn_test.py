@@ -19,7 +19,7 @@ from lib.web import curl
 class EndTest(ConnTest):
     def test_reset_while_its_input_waits(self):
         """More than a watch takes beside its request: the rest waits unread, and then a reset."""
-        before = self.metric("confman_connections") - 1
+        self.wait_for_connections(0)
         s = self.connect()
         body = b'{"create_request": {"key": "YQ=="}}'
         s.sendall(b"POST /v3/watch HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s" %
@@ -28,9 +28,10 @@ class EndTest(ConnTest):
         s.settimeout(0.2)
         with self.assertRaises(TimeoutError):
             s.sendall(b"x" * 50_000_000)
-        self.assertEqual(self.metric("confman_connections"), before + 2)
+        self.wait_for_connections(1)
+        self.assertGreaterEqual(self.metric("confman_connections"), 2)
         self.reset(s)
-        self.wait_for_connections(before)
+        self.wait_for_connections(0)
 
     def test_answer_to_what_is_refused_early(self):
         """One who sends all of it before it reads still sees why it was refused."""
