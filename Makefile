@@ -42,7 +42,7 @@ WARN   = -std=c11 -D_GNU_SOURCE -Wall -Wextra $(WERROR) -Wshadow -Wconversion -W
 STRINGS      := $(shell f=-mstringop-strategy=libcall; \
                         $(CC) $$f -E -x c /dev/null >/dev/null 2>&1 && echo $$f)
 FLAGS_release = -O2 -g -D_FORTIFY_SOURCE=2 -fstack-protector-strong $(STRINGS)
-FLAGS_lto     = $(FLAGS_release) -O3 -fno-plt -flto=auto -g1
+FLAGS_lto     = $(FLAGS_release) -flto=auto -g1
 FLAGS_quick   = -Og -g1 -D_FORTIFY_SOURCE=2 -fstack-protector-strong
 # The tests start thousands of processes. A position-independent build would relocate sanitizer data
 # at every start, and the leak check would scan 16 MB of data for UBSan's messages at every exit. So
@@ -88,9 +88,8 @@ PURE  = $(filter-out $O/src/io/% $O/src/node/% $O/src/cli/% $O/src/agent/% $O/sr
 runner = $(patsubst %.c,$O/%.o,$(wildcard tests/$1/*.c))
 
 all: confman
-# The server is optimized across files and with -O3. That saves about 10% of its CPU, and each link
-# takes a minute or two. It has debug information for backtraces alone. BUILD=release has all of it,
-# and links at once.
+# The server is optimized across files, which saves about 7% of its CPU and takes half a minute at
+# each link. It has debug information for backtraces alone. BUILD=release has all, and links at once.
 BUILD ?= lto
 BINARY = build/$(BUILD)/confman
 binary:
