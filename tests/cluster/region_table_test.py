@@ -38,7 +38,7 @@ class Table(unittest.TestCase):
         self.assertIn("only complete copy", self.eu.cli("region", "remove", "ap", status=1))
         self.ap.cli("region", "rejoin")
 
-    def test_a_region_outside_the_list_keeps_its_local_keys_reachable(self) -> None:
+    def test_a_region_outside_the_list_keeps_its_local_keys_reachable(self):
         share = "region", "share", "outside/", "replicated", "eu", "us"
         self.ap.cli("put", "outside/k", "local")
         refusal = self.eu.cli(*share, status=1)
