@@ -40,6 +40,8 @@ static void on_home_response(struct routing_call_state *x)
     x->answerer = SPAN_NONE;
     if (x->answer && (x->answer->status == 200 || x->answer->status == 404))
         routing_wait_until(x, session_token_needs_no_more_waiting, FORWARD_MS, on_replicated);
+    else if (x->answer && x->answer->status == 401 && !auth_enabled(x->call->node->machine.auth))
+        reject(x->call, ERR_REGION_AUTH_OFF);
     else if (x->answer)
         routing_reject_call(x->call, ERR_REGION_UNREACHABLE, "region %.*s responded with %d: %.*s",
                             TEXT(x->target), x->answer->status, TEXT(x->answer->body));
