@@ -24,8 +24,8 @@ struct waiter_ops {
     void (*read)(struct waiter *t, enum err e);
     void (*renewed)(struct waiter *t, int64_t lease, enum err e, int64_t ttl_s);
     void (*looked)(struct waiter *t, enum err e, int64_t ttl_ms);
-    /* Optional. Returns an object (struct proposal_observer) that is told the proposal's outcome,
-     * or its timeout, before the waiter is. */
+    /* Optional. Returns an object (struct proposal_observer) that receives the proposal's outcome,
+     * or its timeout, before the waiter does. */
     struct proposal_observer *(*note)(struct waiter *t, const struct request *r);
     /* Optional. `unconfirmed` returns true if the client's credential may have been revoked without
      * this member knowing. The proposal then waits until the state is up to date, and `confirm`
