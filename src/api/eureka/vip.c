@@ -1,6 +1,7 @@
 /* VIP addresses: the names under which Eureka clients can look up an instance, in addition to its
  * application's name. */
 #include "api/eureka/eureka_int.h"
+#include "base/text.h"
 
 bool eureka_next_vip(struct span *list, struct span *vip)
 {
@@ -42,7 +43,7 @@ static struct span lower_case(struct span text, struct arena *arena)
 {
     uint8_t *out = arena_alloc(arena, text.len + 1);
     for (size_t k = 0; k < text.len; k++)
-        out[k] = text.data[k] >= 'A' && text.data[k] <= 'Z' ? text.data[k] | 0x20 : text.data[k];
+        out[k] = ascii_lower(text.data[k]);
     return span_of(out, text.len);
 }
 

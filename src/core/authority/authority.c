@@ -1,5 +1,6 @@
 /* Encodes the shared record of the certificate authority (CA) and advances its rotation. */
 #include "core/authority/authority_int.h"
+#include "base/text.h"
 
 static void layout(struct codec *c, struct ca_state *a)
 {
@@ -135,10 +136,7 @@ void ca_advance_rotation(struct ca_state *a, int64_t now_s, bool forced)
 
 bool ca_is_serial_revoked(const struct ca_state *a, struct span serial)
 {
-    for (size_t i = 0; i < a->n_revoked; i++)
-        if (span_equal(a->revoked[i], serial))
-            return true;
-    return false;
+    return span_list_contains(a->revoked, a->n_revoked, serial);
 }
 
 bool ca_revoke_serial(struct ca_state *a, struct span serial, int64_t now_s, bool evict_if_full)

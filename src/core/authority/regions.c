@@ -1,6 +1,7 @@
 /* Regional issuers: their records, which of them are trusted, and when they may start signing. */
 #include "base/check.h"
 #include "base/hash.h"
+#include "base/text.h"
 #include "core/authority/authority_int.h"
 
 /* Returns a nonzero hash that is small enough for the record encoding. */
@@ -128,10 +129,7 @@ void ca_add_regional_issuers_to_trust_bundle(const struct ca_state *a,
 
 static bool has_revoked(const struct ca_region_record *r, struct span serial)
 {
-    for (size_t i = 0; i < r->n_revoked; i++)
-        if (span_equal(r->revoked[i], serial))
-            return true;
-    return false;
+    return span_list_contains(r->revoked, r->n_revoked, serial);
 }
 
 bool ca_is_serial_revoked_in_any_region(const struct ca_state *a,

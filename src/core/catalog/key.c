@@ -3,6 +3,7 @@
 #include <stdio.h>
 #include "core/catalog/catalog_int.h"
 #include "base/check.h"
+#include "base/text.h"
 
 static bool is_unescaped(uint8_t c)
 {
@@ -14,9 +15,7 @@ size_t catalog_escape_name_into(struct span name, uint8_t *out)
     static const char hex[] = "0123456789ABCDEF";
     size_t n = 0;
     for (size_t i = 0; i < name.len; i++) {
-        uint8_t c = name.data[i];
-        if (c >= 'A' && c <= 'Z')
-            c = (uint8_t)(c + 'a' - 'A');
+        uint8_t c = ascii_lower(name.data[i]);
         if (is_unescaped(c)) {
             out[n++] = c;
             continue;

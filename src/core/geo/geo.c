@@ -4,6 +4,7 @@
 #include "base/hash.h"
 #include "base/map.h"
 #include "base/number.h"
+#include "base/text.h"
 #include "base/vec.h"
 #include "core/catalog/catalog.h"
 #include "core/region/table.h"
@@ -364,7 +365,7 @@ struct geo *geo_open(struct alloc *alloc, struct span text, char why[GEO_WHY_MAX
     arena_open(&g->arena, alloc);
     map_open(&g->lists, alloc);
     for (size_t i = 0; i < text.len; i++)
-        lower[i] = text.data[i] >= 'A' && text.data[i] <= 'Z' ? text.data[i] | 0x20 : text.data[i];
+        lower[i] = ascii_lower(text.data[i]);
     text.data = lower;
     snprintf(why, GEO_WHY_MAX, "a line \"default REGION...\" is missing");
     bool good = read_lines(g, text, true, why) && g->rules.n && read_lines(g, text, false, why);

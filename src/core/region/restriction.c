@@ -8,6 +8,7 @@
 #include "core/region/restriction.h"
 #include "base/format.h"
 #include "base/siphash.h"
+#include "base/text.h"
 #include "core/bearer/role_json.h"
 #include "core/mount/mount.h"
 #include "core/policy/edit.h"
@@ -492,7 +493,7 @@ static bool policy_denies(const struct region_state *s, const char *name, struct
 {
     char why[POLICY_WHY_MAX], *lower = arena_text(arena, span_text(name));
     for (char *c = lower; *c; c++)
-        *c = (char)(*c >= 'A' && *c <= 'Z' ? *c - 'A' + 'a' : *c);
+        *c = (char)ascii_lower((uint8_t)*c);
     const struct kv_version *v =
         kv_get(s->kv, ARENA_JOIN(arena, keys_prefix(KEYS_POLICY), span_text(lower)), 0);
     json_t *rules = v ? policy_parse_acl(kv_value(v), why) : NULL;

@@ -3,6 +3,7 @@
 #include "base/crc.h"
 #include "base/format.h"
 #include "base/number.h"
+#include "base/text.h"
 #include "core/rollout/rollout_int.h"
 
 enum { DAY_S = 86400, UNITS_MAX = 1000000, KEY_MAX = 512 };
@@ -475,10 +476,7 @@ bool rollout_accepts_client_reports_from_user(const struct rollout_plan *p, stru
 
 bool rollout_plan_has_environment(const struct rollout_plan *p, struct span name)
 {
-    for (size_t i = 0; i < p->n_environments; i++)
-        if (span_equal(p->environments[i], name))
-            return true;
-    return false;
+    return span_list_contains(p->environments, p->n_environments, name);
 }
 
 int64_t rollout_value_checksum(const struct kv_version *v)

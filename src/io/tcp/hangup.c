@@ -1,3 +1,4 @@
+/* Detects a closed connection with Linux's POLLRDHUP. */
 #include "io/tcp/hangup.h"
 #include <poll.h>
 

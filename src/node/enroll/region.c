@@ -7,6 +7,7 @@
  * can continue the work. */
 #include <stdio.h>
 #include "node/enroll/enroll_int.h"
+#include "base/text.h"
 
 enum { CHANGE_TIMEOUT_MS = 15000, RETRY_MS = 3000 };
 
@@ -14,10 +15,7 @@ enum { CHANGE_TIMEOUT_MS = 15000, RETRY_MS = 3000 };
 
 static bool lists_address(const struct region_info *region, struct span peer)
 {
-    for (size_t i = 0; i < region->n_urls; i++)
-        if (span_equal(region->urls[i], peer))
-            return true;
-    return false;
+    return span_list_contains(region->urls, region->n_urls, peer);
 }
 
 enum err enroll_check_new_region(struct enroll_call *c, struct span name, struct span peer)

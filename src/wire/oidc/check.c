@@ -1,5 +1,6 @@
 /* Validates the claims of an OIDC token, and explains why a token is rejected. */
 #include "base/check.h"
+#include "base/text.h"
 #include "wire/oidc/oidc_int.h"
 
 enum { LOGOUT_AGE_S = 300 }; /* lifetime of a logout token that has no "exp" */
@@ -57,8 +58,7 @@ bool oidc_is_login_token_type(struct span type)
     if (type.len >= sizeof(text))
         return false;
     for (size_t i = 0; i < type.len; i++) /* media types are case-insensitive */
-        text[i] =
-            (char)(type.data[i] >= 'A' && type.data[i] <= 'Z' ? type.data[i] | 0x20 : type.data[i]);
+        text[i] = (char)ascii_lower(type.data[i]);
     const char *name =
         strncmp(text, media, sizeof(media) - 1) == 0 ? text + sizeof(media) - 1 : text;
     size_t len = strlen(name), tail = sizeof(suffix) - 1;
