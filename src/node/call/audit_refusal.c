@@ -1,4 +1,4 @@
-/* Decides whether a refused call needs an audit record. */
+/* Decides whether a refused or canceled call needs an audit record. */
 #include "api/rest/admin/region.h"
 #include "node/call/call_int.h"
 
@@ -38,4 +38,15 @@ void call_audit_refusal(struct call *call, enum err e)
     } else if (has_write_method(call)) {
         audit_log_rejected_write(call, NULL, 0, e);
     }
+}
+
+void call_audit_cancellation(struct call *call)
+{
+    /* A stream whose response has begun is normally ended by its client. */
+    if (call->audited || call->begun || !call->node->params.audit_log[0])
+        return;
+    const struct call_request *r = call_running_request(call);
+    if (call->writes || is_rest_write(call) || (login_is_pending(call) && has_write_method(call)))
+        audit_log_rejected_write(call, r ? r->resources : NULL, r ? r->n_resources : 0,
+                                 ERR_REQUEST_CANCELED);
 }

@@ -112,6 +112,8 @@ void call_free_ended(struct node *n)
 
 void call_on_disconnect(struct call *call)
 {
+    if (!call->ended)
+        call_audit_cancellation(call);
     if (call->conn && !call->stream)
         call->conn->call = NULL;
     if (call->method && !call->ended)

@@ -240,6 +240,11 @@ void call_await_read_index_unauthenticated(struct call *call, void (*resume)(str
 void call_reauthorize_suspended_requests(struct node *n);
 /* Called when a call is answered with an error. Writes an audit record if the call is a write. */
 void call_audit_refusal(struct call *call, enum err e);
+/* Called when a call loses its connection before it is answered. Writes an audit record if the call
+ * is a write, unless a proposal of the call has one or will get one. */
+void call_audit_cancellation(struct call *call);
+/* Returns the request that the pipeline is running for the call, or NULL. */
+struct call_request *call_running_request(const struct call *call);
 
 /* ---- status_pages.c: /metrics, /health/..., /version ---- */
 

@@ -628,6 +628,11 @@ void call_on_authenticated(struct call *call)
         protocol->decode(call);
 }
 
+struct call_request *call_running_request(const struct call *call)
+{
+    return call->work->ops == &busy_ops ? (struct call_request *)call->work : NULL;
+}
+
 void call_submit(struct call *call, struct call_request *request)
 {
     CHECK(request->ops && request->ops->run && !request->call);
@@ -635,8 +640,8 @@ void call_submit(struct call *call, struct call_request *request)
     request->timer = (struct loop_timer){ .callback = on_timer, .context = request };
     /* If this request is nested in one that has given up waiting for a read index, do not wait
      * again. */
-    if (call->work->ops == &busy_ops)
-        request->barrier_skipped = ((struct call_request *)call->work)->barrier_skipped;
+    if (call_running_request(call))
+        request->barrier_skipped = call_running_request(call)->barrier_skipped;
     call->writes |= request->writes;
     call_push_work_item(call, &request->work, &busy_ops);
     advance(request);

@@ -12,16 +12,24 @@
 #include "wire/protobuf/protobuf.h"
 
 enum { PATH_BYTES = PARAM_TEXT_MAX + 16 };
+/* A proposal that has no outcome after this long gets a first record with the result "asked". It
+ * can still be committed if this member is killed, and would then be in no audit log. */
+enum { SLOW_WRITE_MS = 1000 };
 
 struct audit_note {
     struct proposal_observer note;
     struct buf text;     /* JSON fields that are known when the request starts */
-    struct buf asked;    /* JSON fields that are written only if the request fails */
+    struct buf asked;    /* JSON fields that are omitted if the request has succeeded */
     size_t caller_bytes; /* length of the start of `text` that describes the caller */
     bool nobody;         /* the caller is anonymous */
     bool is_public;      /* the request can succeed without any permission */
     bool is_attempt;     /* if a compare fails, the call retries the write or logs its refusal */
     bool is_fenced;      /* a raw write that the call retries if its guard check is outdated */
+    /* The call that made the proposal, or NULL. It is not freed while the proposal is pending. */
+    const struct call *call;
+    int64_t proposed_ms;
+    /* Links in the list audit.pending; `link` is NULL if the note is not in that list. */
+    struct audit_note *next, **link;
 };
 
 /* ---- lines ---- */
@@ -183,8 +191,7 @@ static struct audit_note *note_begin_for_caller(struct call *call)
     return note_begin(call, &r);
 }
 
-static void on_outcome(struct node *n, struct proposal_observer *note, enum err e,
-                       const struct reply *reply, const struct machine_done *done);
+static struct proposal_observer *await_outcome(struct audit *a, struct audit_note *note);
 
 void audit_log_internal_write(struct node *n, const struct request *r, const char *protocol)
 {
@@ -203,8 +210,7 @@ void audit_log_internal_write_with_fields(struct node *n, const struct request *
     write_subject(&w, r);
     for (size_t i = 0; i < count; i++)
         write_named(&w, names[i], values[i]);
-    note->note.end = on_outcome;
-    replica_observe_last_proposal(n, &note->note);
+    replica_observe_last_proposal(n, await_outcome(n->state.config->audit, note));
 }
 
 /* Writes the keys of the puts and deletes in both branches, including nested transactions. *room is
@@ -309,17 +315,14 @@ static bool is_rate_limited(struct audit *a, const struct audit_note *note, enum
     return ++a->nobody_lines > AUDIT_NOBODY_MAX;
 }
 
-/* Writes the record's line and frees the note, which may be NULL. reply is the result of the
- * applied request and done its changes, if any. If reply is NULL, e is the reason for the failure,
- * or ERR_TIMEOUT or ERR_LEADER_FAILED for an unknown outcome, or ERR_OK to log only that the
- * request was made. */
-static void audit_end(struct node *n, struct audit_note *note, enum err e,
-                      const struct reply *reply, const struct machine_done *done)
+/* Writes the record's line. reply is the result of the applied request and done its changes, if
+ * any. If reply is NULL, e is the reason for the failure, or ERR_TIMEOUT or ERR_LEADER_FAILED for
+ * an unknown outcome, or ERR_OK to log only that the request was made. */
+static void write_line(struct node *n, const struct audit_note *note, enum err e,
+                       const struct reply *reply, const struct machine_done *done)
 {
     struct audit *a = n->state.config->audit;
     struct jsonw w;
-    if (!note)
-        return;
     CHECK(a != NULL);
     e = reply ? reply->err : e;
     if (is_rate_limited(a, note, e)) {
@@ -333,7 +336,7 @@ static void audit_end(struct node *n, struct audit_note *note, enum err e,
         write_id(&w, "member", (int64_t)n->header.member_id);
         buf_u8(&a->lines, ',');
         buf_span(&a->lines, buf_all(&note->text));
-        if (e != ERR_OK)
+        if (e != ERR_OK || !reply)
             buf_span(&a->lines, buf_all(&note->asked));
         jsonw_put_string(&w, "result", reply || e != ERR_OK ? err_code(e) : "asked");
         if (reply) {
@@ -346,6 +349,15 @@ static void audit_end(struct node *n, struct audit_note *note, enum err e,
         buf_u8(&a->lines, '\n');
         n->metrics.audit_lines++;
     }
+}
+
+/* Like write_line, but also frees the note, which may be NULL. */
+static void audit_end(struct node *n, struct audit_note *note, enum err e,
+                      const struct reply *reply, const struct machine_done *done)
+{
+    if (!note)
+        return;
+    write_line(n, note, e, reply, done);
     note_close(n, note);
 }
 
@@ -452,8 +464,8 @@ static void log_auth_change(struct node *n, const struct audit_note *update,
     audit_end(n, note, ERR_OK, reply, NULL);
 }
 
-/* True if the proposal lost a race and changed nothing. The call's retry or refusal is logged
- * instead. */
+/* True if the proposal failed a compare and changed nothing. If the call is still open, its retry
+ * or refusal is logged instead. */
 static bool is_lost_attempt(const struct audit_note *note, const struct reply *reply,
                             const struct machine_done *done)
 {
@@ -462,16 +474,59 @@ static bool is_lost_attempt(const struct audit_note *note, const struct reply *r
     return note->is_attempt && !reply->txn.succeeded && !done->n_changes;
 }
 
-static void on_outcome(struct node *n, struct proposal_observer *note, enum err e,
+static void remove_from_pending(struct audit *a, struct audit_note *note)
+{
+    if (!note->link)
+        return;
+    *note->link = note->next;
+    if (note->next)
+        note->next->link = note->link;
+    else
+        a->pending_end = note->link;
+    note->link = NULL;
+}
+
+static void on_outcome(struct node *n, struct proposal_observer *observer, enum err e,
                        const struct reply *reply, const struct machine_done *done)
 {
-    if (reply && is_lost_attempt((struct audit_note *)note, reply, done)) {
-        note_close(n, (struct audit_note *)note);
+    struct audit_note *note = (struct audit_note *)observer;
+    remove_from_pending(n->state.config->audit, note);
+    if (reply && is_lost_attempt(note, reply, done)) {
+        if (note->call->conn && !note->call->ended)
+            note_close(n, note);
+        else
+            audit_end(n, note, ERR_REQUEST_CANCELED, NULL, NULL);
         return;
     }
     for (size_t i = 0; reply && i < reply->auth_changes.n; i++)
-        log_auth_change(n, (struct audit_note *)note, &reply->auth_changes.items[i], reply);
-    audit_end(n, (struct audit_note *)note, e, reply, done);
+        log_auth_change(n, note, &reply->auth_changes.items[i], reply);
+    audit_end(n, note, e, reply, done);
+}
+
+static void log_slow_writes(void *context)
+{
+    struct audit *a = context;
+    struct node *n = a->node;
+    while (a->pending && loop_now_ms(n->loop) - a->pending->proposed_ms >= SLOW_WRITE_MS) {
+        write_line(n, a->pending, ERR_OK, NULL, NULL);
+        remove_from_pending(a, a->pending);
+    }
+    if (a->pending)
+        loop_timer_set(n->loop, &a->slow_timer, a->pending->proposed_ms + SLOW_WRITE_MS);
+}
+
+/* Makes the note an observer of a proposal. The timer is left running when proposals end, so that
+ * it is set only about once a second, however many writes there are. */
+static struct proposal_observer *await_outcome(struct audit *a, struct audit_note *note)
+{
+    note->note.end = on_outcome;
+    note->proposed_ms = loop_now_ms(a->node->loop);
+    note->link = a->pending_end;
+    *note->link = note;
+    a->pending_end = &note->next;
+    if (!a->slow_timer.place)
+        loop_timer_set(a->node->loop, &a->slow_timer, note->proposed_ms + SLOW_WRITE_MS);
+    return &note->note;
 }
 
 struct proposal_observer *audit_begin_write_record(struct call *call, const struct request *r)
@@ -486,8 +541,8 @@ struct proposal_observer *audit_begin_write_record(struct call *call, const stru
     /* In etcd's API, a transaction whose compare fails is a success. */
     note->is_attempt = r->type == REQUEST_TXN && !r->goal && (call->rest || !r->plain);
     note->is_fenced = r->fence != NULL;
-    note->note.end = on_outcome;
-    return &note->note;
+    note->call = call;
+    return await_outcome(call->node->state.config->audit, note);
 }
 
 void audit_log_request_outcome(struct call *call, const struct request *r, enum err e)
@@ -668,6 +723,8 @@ bool audit_open(struct node *n)
         return true;
     struct audit *a = mem_zero(&n->alloc, sizeof(*a));
     a->node = n;
+    a->pending_end = &a->pending;
+    a->slow_timer = (struct loop_timer){ .callback = log_slow_writes, .context = a };
     snprintf(a->path, sizeof(a->path), "%s", n->params.audit_log);
     a->bytes_max = (uint64_t)n->params.audit_log_bytes;
     a->files = (int)n->params.audit_log_files;
@@ -692,6 +749,7 @@ void audit_close(struct node *n)
     struct audit *a = n->state.config->audit;
     if (!a)
         return;
+    loop_timer_clear(n->loop, &a->slow_timer);
     thread_drain(a->worker);
     a->reopen_wanted = false;
     audit_submit_pending_lines(n);

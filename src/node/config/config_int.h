@@ -35,6 +35,9 @@ struct audit {
      * one-second window that began at `nobody_ms`. */
     int64_t nobody_ms;
     int nobody_lines;
+    /* The records of proposals that have no outcome and no line yet, oldest first. */
+    struct audit_note *pending, **pending_end;
+    struct loop_timer slow_timer; /* Logs those that have been pending for too long. */
     bool busy, failed;
     /* True if the log file should be reopened. Only the event loop accesses this field. */
     bool reopen_wanted;
