@@ -46,9 +46,12 @@ void proposal_queue_pop(struct awaited_queue *q)
 
 /* ---- requests to the leader ---- */
 
+/* The leader replies on its own connection to this member, so a reply to a request of the previous
+ * process can arrive here. Request IDs start at a random value, so that it matches no request. */
 void forward_open(struct node *n)
 {
-    n->state.replica->forward = (struct forward){ .read_id = 0 };
+    n->state.replica->forward =
+        (struct forward){ .ask_first = prng_next(&n->state.replica->prng) >> 1 };
 }
 
 void forward_close(struct node *n)

@@ -4,6 +4,8 @@
 static bool open(struct node *n)
 {
     n->state.rollouts = mem_zero(&n->alloc, sizeof(*n->state.rollouts));
+    /* Replies to the previous process must not match. */
+    n->state.rollouts->census_id = loop_random() >> 1;
     n->state.rollouts->gate_workers =
         thread_pool_open(&n->alloc, n->loop, "gate", THREAD_NORMAL, GATE_WORKERS);
     return rollout_gate_validate_configured_urls(n);
