@@ -159,6 +159,23 @@ class Reserve(CommandTest):
         self.cli("quota", "set", "prefix", "", "--max-bytes", "1")
         self.check_services()
 
+    def test_withdrawals_over_a_quota_on_their_own_keys(self):
+        self.start()
+        self.ok("rest", "PUT", "/v1/flags/ramped", dict(FLAG, state="DISABLED"))
+        rollout = self.ok("rest", "POST", "/v1/rollouts", dict(changes=[
+            dict(kind="flag", key="ramped", value=FLAG)])).json["id"]
+        self.prepare_the_rest()
+        self.ok("vault", "POST", "/v1/secret/data/other", dict(data=dict(a="1")))
+        for prefix in ("", "confman/secret/", "confman/draft/", "confman/rollout"):
+            self.ok("rest", "PUT", "/v1/quotas/prefix/" + prefix, dict(max_keys=1, max_bytes=1))
+        self.ok("vault", "DELETE", "/v1/secret/data/other")
+        self.refused("vault", "POST", "/v1/secret/metadata/other",
+                     dict(custom_metadata=dict(a="b")))
+        self.ok("rest", "POST", "/v1/rollouts/%d:pause" % rollout, {})
+        self.ok("rest", "POST", "/v1/rollouts/%d:abort" % rollout, {})
+        self.ok("rest", "POST", "/v1/drafts/%d:reject" % self.draft.json["id"], dict(text="no"))
+        self.ok("vault", "POST", "/v1/secret/delete/db", dict(versions=[1]))
+
     def test_a_eureka_client_reports_its_status_over_a_quota(self):
         self.start()
         self.ok("rest", "POST", EUREKA, dict(instance=info("shop", "one", lastDirtyTimestamp="1")))

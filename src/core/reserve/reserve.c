@@ -160,6 +160,15 @@ static bool adds_no_version(const struct write *w)
            w->put->value.len <= w->old->value_size + s[0].n * FIELD_BYTES;
 }
 
+/* True if a write to a secret only deletes, restores or destroys versions. A deletion stores its
+ * time, so each version can grow once. */
+static bool changes_only_versions(const struct write *w)
+{
+    struct secret *s = ARENA_ARRAY(w->arena, struct secret, 2);
+    return adds_no_version(w) && secret_read(kv_value(w->old), &s[0]) == ERR_OK &&
+           secret_read(w->put->value, &s[1]) == ERR_OK && secret_has_same_settings(&s[0], &s[1]);
+}
+
 /* True if the put is part of releasing a Consul lock, which rewrites the locked key and deletes a
  * KEYS_KV_LOCK key. */
 static bool releases_lock(const struct write *w)
@@ -184,7 +193,15 @@ static bool ends_rollout(const struct write *w)
     return false;
 }
 
-/* True if the put is part of rejecting a draft, which writes the draft's state and one event. */
+/* True if the put pauses a running rollout. Its state keeps at most ROLLOUT_LOG_MAX events. */
+static bool pauses_rollout(const struct write *w)
+{
+    struct span paused = SPAN("{\"state\":\"paused\"");
+    return w->old && span_starts(w->put->value, paused) && !span_starts(kv_value(w->old), paused);
+}
+
+/* True if the put is part of rejecting a draft, which writes the draft's state and one event. A
+ * draft can be rejected only once. */
 static bool rejects_draft(const struct write *w)
 {
     for (size_t i = 0; i < w->txn->n_success; i++) {
@@ -209,10 +226,12 @@ static const struct rule {
     { KEYS_FLAG, switches_off, RESERVE_EMERGENCY, false },
     { KEYS_PENDING, always, RESERVE_EMERGENCY, true },
     { KEYS_ROLLOUT_STATE, ends_rollout, RESERVE_EMERGENCY, true },
+    { KEYS_ROLLOUT_STATE, pauses_rollout, RESERVE_EMERGENCY, true },
     { KEYS_DRAFT, ends_rollout, RESERVE_EMERGENCY, true },
-    { KEYS_DRAFT, rejects_draft, RESERVE_LOGIN, false },
+    { KEYS_DRAFT, rejects_draft, RESERVE_LOGIN, true },
     { KEYS_REVOKED, always, RESERVE_EMERGENCY, true },
     { KEYS_ACCOUNT, changes_a_field, RESERVE_EMERGENCY, true },
+    { KEYS_SECRET, changes_only_versions, RESERVE_EMERGENCY, true },
     { KEYS_SECRET, adds_no_version, RESERVE_EMERGENCY, false },
     { KEYS_MESH_ROOT, overwrites, RESERVE_EMERGENCY, true },
     { KEYS_MESH_CA, overwrites, RESERVE_EMERGENCY, true },
