@@ -333,6 +333,22 @@ class Files(DirectoryTest):
 
 
 class Plans(DirectoryTest):
+    def test_each_consistency_level(self):
+        for level in ("serializable", "linearizable", "session", "home"):
+            self.write(configs={"k": level}, flags={"f": FLAG}, roles={"r": {}})
+            self.plan("--consistency", level)
+            self.cli("apply", "tree", "--consistency", level)
+            self.plan("--consistency", level, status=0)
+
+    def test_a_failed_first_read_is_not_blamed_on_a_home_region(self):
+        self.write(configs={"k": 1})
+        self.cli("apply", "tree")
+        with Tripwire(self.node.port, b"consistency", lambda: None, True, count=1) as wire:
+            done = subprocess.run([confman_bin(), "plan", self.dir, "--endpoint", wire.endpoint],
+                                  capture_output=True, text=True, timeout=60)
+        self.assertEqual(done.returncode, 3, done.stderr)
+        self.assertIn("the check for the latest writes got no response", done.stderr)
+
     def test_drift_with_what_it_reaches(self):
         self.write(environments={"base": {}, "prod": {"parent": "base"}}, environment="base",
                    configs={"db": {"host": "a", "port": 1}}, guards={"db": {"max_value_bytes": 99}})

@@ -71,10 +71,15 @@ int directory_print_server_error(struct directory_command *r, int status)
     return status;
 }
 
-/* Sends a linearizable GET request, and closes the path. */
+static bool has_chosen_consistency(const struct directory_command *r)
+{
+    return r->options.consistency || r->serializable;
+}
+
+/* Sends a GET request, which is linearizable by default, and closes the path. */
 static int get(struct directory_command *r, struct buf *path, const struct jdoc **out)
 {
-    path_query(path, "consistency", r->options.consistency ? NULL : "linearizable");
+    path_query(path, "consistency", has_chosen_consistency(r) ? NULL : "linearizable");
     return directory_send_request(r, "GET", arena_take_text(&r->scratch, path), SPAN_NONE, out);
 }
 
@@ -86,13 +91,28 @@ static int get_path(struct directory_command *r, const char *text, const struct 
     return get(r, &path, out);
 }
 
+/* Returns why the read that catches up with the home region has failed, or NULL if it has not. */
+static const char *catch_up_failure(struct directory_command *r, int status,
+                                    const struct jdoc *answer)
+{
+    if (status == EXIT_UNREACHABLE)
+        return "the check for the latest writes got no response";
+    if (r->http_status < 500 && r->http_status != 409 && r->http_status != 429)
+        return NULL;
+    if (span_is(r->error_code, err_code(ERR_REGION_UNREACHABLE)))
+        return "the home region is unavailable";
+    struct span detail = jdoc_get_text(answer, "detail");
+    return arena_format(r->arena, "the check for the latest writes failed (HTTP %d%s%.*s)",
+                        r->http_status, detail.len ? ": " : "", SPAN_ARG(detail));
+}
+
 /* Only the session token of the response matters, which the client sends with all later requests.
  * A 403 or 404 carries that token too. */
-int directory_catch_up_with_home(struct directory_command *r, bool *is_stale)
+int directory_catch_up_with_home(struct directory_command *r, const char **why_stale)
 {
     const struct jdoc *answer;
-    *is_stale = false;
-    if (r->options.consistency)
+    *why_stale = NULL;
+    if (has_chosen_consistency(r))
         return EXIT_DONE;
     if (!connect_once(r))
         return EXIT_UNREACHABLE;
@@ -100,7 +120,7 @@ int directory_catch_up_with_home(struct directory_command *r, bool *is_stale)
     int status = directory_send_request(r, "GET", "/v1/environments/default?consistency=home",
                                         SPAN_NONE, &answer);
     cli_mute_errors(muted);
-    *is_stale = status == EXIT_UNREACHABLE || r->http_status >= 500;
+    *why_stale = catch_up_failure(r, status, answer);
     r->http_status = 0;
     r->error_code = SPAN_NONE;
     return EXIT_DONE;

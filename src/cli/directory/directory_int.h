@@ -164,6 +164,7 @@ struct object_in_rollout {
 
 struct directory_command {
     struct options options; /* a copy of the command's options, with `quiet` set */
+    bool serializable;      /* True for --consistency serializable, which `options` then omits. */
     struct arena *arena;
     struct arena scratch; /* temporary memory for one response or one validation */
     size_t errors;
@@ -295,8 +296,9 @@ int directory_fetch_roles(struct directory_command *r, struct object_selector s,
 int directory_fetch_quotas(struct directory_command *r, struct object_selector s,
                            struct directory_objects *out);
 /* Makes the following reads see every write that the home region has acknowledged, unless the user
- * has chosen a consistency level. Sets *is_stale if the home region is unavailable. */
-int directory_catch_up_with_home(struct directory_command *r, bool *is_stale);
+ * has chosen a consistency level. If that fails, sets *why_stale to the reason, and otherwise to
+ * NULL. */
+int directory_catch_up_with_home(struct directory_command *r, const char **why_stale);
 /* Reads the cluster's objects that the directory owns or defines into r->current. */
 int directory_fetch_current_state(struct directory_command *r);
 void directory_fetch_environments(struct directory_command *r);

@@ -101,24 +101,26 @@ static int read_change_log(struct directory_command *r)
 
 /* A copy that may be outdated cannot show that nothing has to change. A plan with changes goes on,
  * so that the user sees them. Its changes to shared objects then fail their dry run. */
-static int check_stale_plan(const struct directory_command *r)
+static int check_stale_plan(const struct directory_command *r, const char *why)
 {
     if (!r->changes.n)
         return cli_error(EXIT_UNREACHABLE,
-                         "the home region is unavailable, so the cluster may differ from the "
-                         "directory; --consistency session compares with this region's copy");
-    return cli_error(EXIT_DONE, "warning: the home region is unavailable, so the plan is based on "
-                                "this region's copy and may miss changes");
+                         "%s, so the cluster may differ from the directory; --consistency session "
+                         "compares with this region's copy",
+                         why);
+    return cli_error(EXIT_DONE,
+                     "warning: %s, so the plan is based on this region's copy and may miss changes",
+                     why);
 }
 
 int directory_build_plan(struct directory_command *r)
 {
-    bool is_stale = false;
+    const char *why_stale = NULL;
     int status = read_change_log(r);
     if (status == EXIT_DONE)
         status = directory_load(r, r->options.args[0]);
     if (status == EXIT_DONE)
-        status = directory_catch_up_with_home(r, &is_stale);
+        status = directory_catch_up_with_home(r, &why_stale);
     /* Read the rollouts before the objects, so that a rollout that ends in between is not
      * missed. */
     if (status == EXIT_DONE)
@@ -131,8 +133,8 @@ int directory_build_plan(struct directory_command *r)
         return status;
     directory_compute_changes(r);
     status = check_empty_path(r);
-    if (status == EXIT_DONE && is_stale)
-        status = check_stale_plan(r);
+    if (status == EXIT_DONE && why_stale)
+        status = check_stale_plan(r, why_stale);
     if (status != EXIT_DONE)
         return status;
     if (r->changes.n)
