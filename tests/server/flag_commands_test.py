@@ -178,7 +178,8 @@ class FlagCommandsTest(ServerTest):
         for i, rule in enumerate((
                 {"fractional": [[1, 1]]}, {"fractional": [WHO, [1, 1], [["on"], 1]]},
                 {"if": [WHO, 5, "off"]}, {"if": [WHO, ["on"], "off"]}, {"?:": [WHO, "on", {}]},
-                {"if": [WHO, "on", {"if": [WHO, 0]}]})):
+                {"if": [WHO, "on", {"if": [WHO, 0]}]}, {"/": [1, 0]}, {"+": ["a", 1]},
+                {"if": [WHO, {"%": [WHO, 2]}, "off"]})):
             answer = self.put("type", f"bad{i}", flag(rule))
             self.assertEqual(answer.status, 422, rule)
             self.assertIn("give a variant's name", answer.json["detail"])

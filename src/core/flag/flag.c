@@ -386,15 +386,23 @@ static bool split_gives_non_variant(const struct fval *args)
     return any;
 }
 
-/* True if the rule has a constant number, list or object where it must give a variant's name. Only
- * "if" and "fractional" are followed, because other operations may discard such a value. The rule
- * has been compiled, which limits its depth. */
+/* True if the operation can only give a number or fail. */
+static bool is_arithmetic(struct span op)
+{
+    return op.len == 1 && memchr("+-*/%", op.data[0], 5);
+}
+
+/* True if the rule has arithmetic, or a constant number, list or object, where it must give a
+ * variant's name. Only "if" and "fractional" are followed, because other operations may discard
+ * such a value. The rule has been compiled, which limits its depth. */
 static bool gives_non_variant(const struct fval *rule)
 {
     if (rule->type != FVAL_OBJECT || rule->n != 1)
         return rule->type == FVAL_NUMBER || rule->type == FVAL_LIST || rule->type == FVAL_OBJECT;
     struct span op = rule->members[0].name;
     const struct fval *args = &rule->members[0].value;
+    if (is_arithmetic(op))
+        return true;
     if (args->type != FVAL_LIST)
         return false;
     if (span_is(op, "fractional"))
