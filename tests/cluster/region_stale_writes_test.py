@@ -90,6 +90,19 @@ class StaleCopy(unittest.TestCase):
         self.call(us, "secret/metadata/never-written", "DELETE")
 
     @pytest.mark.check
+    def test_plan_does_not_trust_its_copy_when_the_home_region_refuses_the_caller(self):
+        both = self.enterContext(Federation(eu=1, us=1))
+        eu, us = both.join()
+        folder = os.path.join(both.folder, "exported")
+        eu.do("PUT", "config/k", dict(value="wanted"))
+        eu.cli("export", "--dir", folder)
+        eu.cli("user", "add", "root:root")
+        eu.cli("user", "grant-role", "root", "root")
+        both.settle()
+        eu.cli("auth", "enable")
+        self.assertIn("HTTP 401", us.cli("plan", folder, status=3))
+
+    @pytest.mark.check
     def test_apply_does_not_compare_the_directory_with_an_outdated_copy(self):
         both = self.enterContext(Federation(eu=1, us=1))
         eu, us = both.join()

@@ -97,7 +97,9 @@ static const char *catch_up_failure(struct directory_command *r, int status,
 {
     if (status == EXIT_UNREACHABLE)
         return "the check for the latest writes got no response";
-    if (r->http_status < 500 && r->http_status != 409 && r->http_status != 429)
+    /* The home region answers 401 if it has authentication enabled and this region does not. */
+    if (r->http_status < 500 && r->http_status != 401 && r->http_status != 409 &&
+        r->http_status != 429)
         return NULL;
     if (span_is(r->error_code, err_code(ERR_REGION_UNREACHABLE)))
         return "the home region is unavailable";
