@@ -10,6 +10,7 @@ import contextlib
 import itertools
 import json
 import os
+import pathlib
 import re
 import subprocess
 import sys
@@ -394,6 +395,11 @@ class Routes(unittest.TestCase):
                 one.body, lease=self.client.root(*routes.GRANTED)["ID"])) for _ in range(2))
             self.assertEqual(self.request(holder, "root", words).status, 200)
             return self.client.send(waiter, "waiter", words)
+        if one.route == "DOCUMENT":     # The waits for locks write below the usual prefix.
+            words = dict(self.prepare(one), p="quiet/")
+            etag = self.request(one, "root", words).headers["ETag"]
+            poll = one._replace(path=one.path + "&wait_ms=%d" % (SECONDS * 1000))
+            return self.client.send(poll, "waiter", dict(words, etag=etag))
         if one.protocol == "consul" and not routes.writes(one):
             words = self.prepare(one)
             if self.request(one, "root", words).headers.get("X-Consul-Index"):
@@ -513,6 +519,13 @@ class Tables(unittest.TestCase):
 
     def rows(self, protocol):
         return {(one.route, one.method) for one in ROWS if one.protocol == protocol}
+
+    def test_every_protocol_has_rows(self):
+        sources = pathlib.Path(ROOT, "src", "node").glob("*/*.c")
+        names = {name for path in sources
+                 for name in re.findall(r'\.protocol = "(\w+)"', path.read_text(encoding="utf-8"))}
+        self.assertIn("consul", names)
+        self.assertEqual(names - {one.protocol for one in ROWS}, set())
 
     def test_http_protocols(self):
         for protocol, path in (("rest", "rest/route.def"), ("vault", "vault/path.def"),

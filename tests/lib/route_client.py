@@ -65,13 +65,15 @@ def etcd_message(path, fields):
 class HttpCall:
     """The request is sent at once. read() returns the answer, or the beginning of a stream."""
 
-    def __init__(self, idle, port, method, path, body, key, stream=False):
+    def __init__(self, idle, port, method, path, body, key, stream=False, etag=None):
         self.idle, self.stream, self.response = idle, stream, None
         self.connection, used = idle.pop() if idle else (
             http.client.HTTPConnection("127.0.0.1", port, timeout=SECONDS), 0)
         if time.monotonic() - used > REUSE_SECONDS:
             self.connection.close()     # The next request opens it again.
         headers = {"Authorization": "Bearer " + key} if key else {}
+        if etag:
+            headers["If-None-Match"] = etag
         if body is not None:
             headers["Content-Type"] = "application/%sjson" % ("merge-patch+" * (method == "PATCH"))
         self.connection.request(method, path, None if body is None else json.dumps(body).encode(),
@@ -139,10 +141,10 @@ class Client:
         self.idle = collections.defaultdict(list)
         self.channel = grpc.insecure_channel(node.endpoint, options=[("grpc.enable_retries", 0)])
 
-    def http(self, user, method, path, body=None, protocol="rest", stream=False):
+    def http(self, user, method, path, body=None, protocol="rest", stream=False, etag=None):
         port = self.ports.get(protocol, self.ports["rest"])
         return HttpCall(self.idle[user, port], port, method, path, body, self.keys.get(user),
-                        stream)
+                        stream, etag)
 
     def root(self, method, path, body=None, protocol="rest"):
         """A request that must succeed. Returns its JSON."""
@@ -157,7 +159,7 @@ class Client:
                 path += ("&" if "?" in path else "?") + "consistency=" + words["consistency"]
             return self.http(user, one.method, path,
                              substitute(one.body, words), one.protocol,
-                             one in routes.STREAMS or one in routes.DOWNLOADS)
+                             one in routes.STREAMS or one in routes.DOWNLOADS, words.get("etag"))
         if one.protocol == "etcd":
             message = etcd_message(one.path, substitute(one.body, words))
         else:
