@@ -108,6 +108,7 @@ static enum err check_body_dry_run(const struct http_request *http, const struct
     struct jdoc *body;
     struct jdoc_fault fault;
     if ((document && !c->deletes) || !http->body.len ||
+        !memchr(http->body.data, '_', http->body.len) || /* memmem is slow to start */
         !memmem(http->body.data, http->body.len, name, sizeof(name) - 1) ||
         jdoc_read(http->body, arena, &body, &fault) != ERR_OK || body->type != JDOC_OBJECT)
         return ERR_OK;

@@ -43,10 +43,11 @@ enum { JOINED_MAX = 1024 };
 #define FNV1A_START 2166136261u
 
 /* Several parts as one text; what is longer than out is cut, for every caller alike. */
-static struct span join(char *out, struct span a, const char *between, struct span b)
+static inline struct span join(char *out, struct span a, const char *between, struct span b)
 {
     struct span parts[3] = { a, span_text(between), b };
     size_t n = 0;
+#pragma GCC unroll 3
     for (int i = 0; i < 3; i++) {
         size_t len = parts[i].len < JOINED_MAX - n ? parts[i].len : JOINED_MAX - n;
         if (len)
@@ -146,7 +147,7 @@ static bool is_flagds(enum flag_bucketing how)
 }
 
 /* whole: flagd knows no other weights. */
-static bool entry_of(const struct fval *v, bool whole, struct fval *variant, double *weight)
+static inline bool entry_of(const struct fval *v, bool whole, struct fval *variant, double *weight)
 {
     *variant = *v;
     *weight = 1;

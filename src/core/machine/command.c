@@ -320,7 +320,7 @@ static uint8_t take_byte(struct reader *r, uint8_t max)
     return r->bad ? 0 : v;
 }
 
-static uint64_t take_varint(struct reader *r, uint64_t max)
+static inline uint64_t take_varint(struct reader *r, uint64_t max)
 {
     uint64_t v = 0;
     r->bad = r->bad || !span_varint(&r->rest, &v) || v > max;
@@ -337,7 +337,7 @@ static int32_t take_choice(struct reader *r)
     return (int32_t)take_varint(r, UINT32_MAX);
 }
 
-static struct span take_bytes(struct reader *r)
+static inline struct span take_bytes(struct reader *r)
 {
     struct span out = SPAN_NONE;
     uint64_t len = take_varint(r, r->rest.len);
@@ -711,10 +711,13 @@ void machine_command(const struct request *r, int64_t now_ms, int64_t lease_id, 
     buf_u8(out, (uint8_t)number);
     encode_number(out, now_ms);
     encode_bytes(out, r->author);
-    struct request whole = *r;
-    if (r->type == REQUEST_LEASE_GRANT && r->lease.id == 0)
-        whole.lease.id = lease_id;
-    codecs[number].encode(out, &whole);
+    struct request with_id;
+    if (r->type == REQUEST_LEASE_GRANT && r->lease.id == 0) {
+        with_id = *r;
+        with_id.lease.id = lease_id;
+        r = &with_id;
+    }
+    codecs[number].encode(out, r);
     if (r->fence) {
         encode_txn_body(out, &r->fence->condition);
         buf_u8(out, r->fence->puts);

@@ -128,7 +128,7 @@ void snapshot_handle_rest(struct call *call)
  * OPTIONS the same way on every path. */
 static bool check_http_access(struct call *call, const struct http_request *r)
 {
-    struct http_answer options = { .status = 200 };
+    static const struct http_answer options = { .status = 200 };
     struct http_header cors[GATEWAY_CORS_HEADERS];
     struct node *n = call->node;
     struct gateway_access access = n->state.serve->access;

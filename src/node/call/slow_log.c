@@ -92,7 +92,8 @@ static const char *quote_bytes(struct node *n, struct span s)
     return slog_quote(arena_take_text(&n->turn, &b));
 }
 
-static void write_line(struct call *call, int64_t took_us, int status)
+__attribute__((cold, noinline)) static void write_line(struct call *call, int64_t took_us,
+                                                       int status)
 {
     struct node *n = call->node;
     struct span user =

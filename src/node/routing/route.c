@@ -440,10 +440,9 @@ static bool runs_without_checks(const struct routing_call_state *x)
     return x->groups && !x->forwardable && !x->session.n && !x->call->bounded && !x->incomplete;
 }
 
-static bool route_message(struct call *call, struct request *r, struct span bytes)
+__attribute__((noinline)) static bool classify_and_route(struct call *call, struct request *r,
+                                                         struct span bytes)
 {
-    if (!needs_routing(call, r))
-        return false;
     struct routing_call_state probe = { .call = call };
     classify_message(&probe, r);
     call->writes |= !probe.reads && !call->waiter.dry_run;
@@ -475,6 +474,12 @@ static bool route_message(struct call *call, struct request *r, struct span byte
     x->go_on = decode_again;
     routing_wait_until(x, home_settled, MOVE_WAIT_MS, route);
     return true;
+}
+
+/* Every gRPC request passes here, so the case without regions has no stack frame to set up. */
+static bool route_message(struct call *call, struct request *r, struct span bytes)
+{
+    return needs_routing(call, r) && classify_and_route(call, r, bytes);
 }
 
 static bool on_message(struct call *call, struct request *r, struct span bytes)

@@ -24,6 +24,8 @@ enum { INDEXED = 0x80, INSERT = 0x40, UPDATE = 0x20, LITERAL = 0x00 };
     X("grpc-accept-encoding", "", 0, true)                                                         \
     X("date", "", 33, false) /* another one each second */                                         \
     X("content-length", "", 28, false)                                                             \
+    X("x-content-type-options", "nosniff", 0, true)                                                \
+    X("cross-origin-resource-policy", "same-origin", 0, true)                                      \
     X("cache-control", "", 24, true)                                                               \
     X(":method", "POST", 3, true)                                                                  \
     X(":method", "GET", 2, true)                                                                   \
@@ -85,7 +87,7 @@ static size_t find_entry(const struct table *t, const struct http_header *header
 {
     for (size_t i = 0; i < t->n; i++) {
         const struct table_entry *e = &t->entries[i];
-        if (span_equal(entry_name(t, e), header->name) &&
+        if (e->value_len == header->value.len && span_equal(entry_name(t, e), header->name) &&
             span_equal(entry_value(t, e), header->value))
             return STATIC_ENTRIES + t->n - i;
     }
@@ -109,8 +111,12 @@ static bool insert(struct table *t, const struct http_header *header)
 
 static void put_header(struct table *t, const struct http_header *header, struct buf *out)
 {
-    size_t name = 0;
+    size_t name = 0, whole = find_entry(t, header);
     bool worth = false;
+    if (whole) {
+        put_int(out, INDEXED, 7, whole);
+        return;
+    }
     for (size_t i = known_row(header->name), first = i;
          i < KNOWN_ROWS && (i == first || span_equal(known[i].name, header->name)); i++) {
         bool same = known[i].value.len && span_equal(known[i].value, header->value);
@@ -120,11 +126,6 @@ static void put_header(struct table *t, const struct http_header *header, struct
         }
         name = known[i].index;
         worth = known[i].worth && (same || !known[i].value.len || known[i].index);
-    }
-    size_t whole = worth ? find_entry(t, header) : 0;
-    if (whole) {
-        put_int(out, INDEXED, 7, whole);
-        return;
     }
     if (worth && insert(t, header))
         put_int(out, INSERT, 6, name);
@@ -190,13 +191,14 @@ static bool is_value(struct span s)
 
 static bool check_field(struct head *head, const struct http_header *header)
 {
-    static const char *const of_connections[] = { "connection", "keep-alive", "proxy-connection",
-                                                  "transfer-encoding", "upgrade" };
+    static const struct span of_connections[] = { SPAN("connection"), SPAN("keep-alive"),
+                                                  SPAN("proxy-connection"),
+                                                  SPAN("transfer-encoding"), SPAN("upgrade") };
     if (!nghttp2_check_header_name(header->name.data, header->name.len) || is_pseudo(header) ||
         !is_value(header->value))
         return false;
     for (size_t i = 0; i < sizeof(of_connections) / sizeof(of_connections[0]); i++)
-        if (span_is(header->name, of_connections[i]))
+        if (span_equal(header->name, of_connections[i]))
             return false;
     if (span_is(header->name, "te"))
         return http_is_word(header->value, "trailers");
@@ -387,37 +389,27 @@ static struct head *find_memo(struct h2 *h, struct span block)
     return NULL;
 }
 
-/* Takes what was read over into a memo, the oldest one's place. */
-static void remember(struct h2 *h, struct span block)
+/* Makes the head that was just read the newest memo, and returns that memo. The next block is read
+ * into the memory of the oldest one. */
+static struct head *remember(struct h2 *h)
 {
-    size_t text_len = h->head.text.len;
-    if (block.len + text_len > 2 * MEMO_BYTES_MAX || block.len > MEMO_BYTES_MAX || !block.len)
-        return;
     struct head *m = h->memos[h->next_memo];
     if (!m) {
         m = h->memos[h->next_memo] = mem_zero(h->alloc, sizeof(*m));
         buf_open(&m->text, h->alloc);
     }
     h->next_memo = (h->next_memo + 1) % MEMOS;
-    buf_reset(&m->text);
-    buf_span(&m->text, block);
-    buf_span(&m->text, buf_all(&h->head.text));
-    m->headers.n = 0;
-    for (size_t i = 0; i < h->head.headers.n; i++)
-        VEC_PUSH(&m->headers, h->alloc, h->head.headers.items[i]);
-    m->block_len = block.len;
+    struct head oldest = *m;
+    *m = h->head;
     m->generation = h->generation;
-    m->length = -1;
-    m->status = 0;
-    m->request = (struct http_request){ 0 };
-    place_headers(m);
-    m->bad = !check(h, m, false);
-    CHECK(!m->bad); /* as it was not before */
+    h->head = oldest;
+    return m;
 }
 
 static void forget_text(struct head *head)
 {
     buf_shrink(&head->text, MEMO_BYTES_MAX);
+    head->block_len = 0;
     head->headers.n = 0;
     head->length = -1;
     head->status = 0;
@@ -434,12 +426,16 @@ enum err head_read(struct h2 *h, struct span block, bool trailers, struct head *
     bool same = changes_nothing(block);
     h->generation += !same;
     forget_text(&h->head);
+    /* A memo is worth its memory from the second stream on. */
+    if (same && !trailers && h->last_id && block.len <= MEMO_BYTES_MAX) {
+        buf_span(&h->head.text, block);
+        h->head.block_len = block.len;
+    }
     enum err e = inflate_block(h, block, &h->head);
     if (e != ERR_OK)
         return e;
     h->head.bad = !check(h, &h->head, trailers);
-    if (same && !trailers && !h->head.bad && h->last_id) /* worth it from the second stream on */
-        remember(h, block);
-    *out = &h->head;
+    bool keep = h->head.block_len && !h->head.bad && h->head.text.len <= 2 * MEMO_BYTES_MAX;
+    *out = keep ? remember(h) : &h->head;
     return ERR_OK;
 }

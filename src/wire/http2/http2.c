@@ -158,7 +158,10 @@ struct h2_stream *h2_request(struct h2 *h, const struct http_header *headers, si
 
 struct buf *h2_write_begin(struct h2_stream *s)
 {
+    enum { FIRST_WRITE_BYTES = 512 }; /* Most responses fit, so their queue is allocated once. */
     CHECK(s->has_body && !s->ended);
+    if (!s->queue.cap && !s->answered)
+        buf_grow(&s->queue, FIRST_WRITE_BYTES);
     return &s->queue;
 }
 

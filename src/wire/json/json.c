@@ -207,13 +207,19 @@ static size_t copy_plain(uint8_t *to, struct span s)
 
 static void quoted(struct buf *out, struct span s)
 {
-    buf_u8(out, '"');
-    while (s.len) {
-        size_t n = copy_plain(buf_room(out, s.len), s);
+    uint8_t *to = buf_room(out, s.len + 2);
+    size_t n = copy_plain(to + 1, s);
+    to[0] = '"';
+    if (n == s.len) {
+        to[n + 1] = '"';
+        out->len += n + 2;
+        return;
+    }
+    out->len += n + 1;
+    for (s = span_from(s, n); s.len; s = span_from(s, n)) {
+        s = span_from(s, quote_one(out, s));
+        n = copy_plain(buf_room(out, s.len), s);
         out->len += n;
-        s = span_from(s, n);
-        if (s.len)
-            s = span_from(s, quote_one(out, s));
     }
     buf_u8(out, '"');
 }

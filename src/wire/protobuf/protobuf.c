@@ -78,3 +78,19 @@ size_t pb_count(struct span in, uint32_t tag)
         n += f.tag == tag;
     return n;
 }
+
+uint8_t *pb_put_long_varint(uint8_t *p, uint64_t v)
+{
+    /* Spreads the low 56 bits over eight bytes, by halving the groups three times. */
+    uint64_t low = (v & 0xfffffff) | (v & 0xfffffff0000000) << 4;
+    low = (low & 0x00003fff00003fff) | (low & 0x0fffc0000fffc000) << 2;
+    low = (low & 0x007f007f007f007f) | (low & 0x3f803f803f803f80) << 1 | 0x8080808080808080;
+#pragma GCC unroll 8
+    for (int i = 0; i < 8; i++)
+        p[i] = (uint8_t)(low >> (8 * i));
+    p[8] = (uint8_t)(v >> 56); /* Its top bit is also the continuation bit. */
+    if (!(v >> 63))
+        return p + 9;
+    p[9] = 1;
+    return p + 10;
+}

@@ -44,9 +44,14 @@ static inline size_t pb_varint_size(uint64_t v)
     return (size_t)(9 * (64 - __builtin_clzll(v | 1)) + 64) / 64;
 }
 
+/* Writes a varint of nine or ten bytes. The IDs in every response header of etcd are that long. */
+uint8_t *pb_put_long_varint(uint8_t *p, uint64_t v);
+
 static inline uint8_t *pb_put_varint(uint8_t *p, uint64_t v)
 {
     while (v >= 0x80) {
+        if (v >> 56)
+            return pb_put_long_varint(p, v);
         *p++ = (uint8_t)(v | 0x80);
         v >>= 7;
     }

@@ -22,6 +22,18 @@ TEST(protobuf_varint_sizes)
     }
 }
 
+TEST(protobuf_varints_of_every_length_read_back)
+{
+    struct prng prng = { 1 };
+    for (int i = 0; i < 64 * 100; i++) {
+        uint8_t room[10];
+        uint64_t v = prng_next(&prng) >> (i % 64), back;
+        struct span written = span_of(room, (size_t)(pb_put_varint(room, v) - room));
+        EXPECT(written.len == pb_varint_size(v));
+        EXPECT(span_varint(&written, &back) && back == v && !written.len);
+    }
+}
+
 TEST(protobuf_put_request_bytes)
 {
     struct arena *a = fresh();
