@@ -254,6 +254,10 @@ static void advance(struct call_request *request)
                           request->writes ? CALL_CONFIRM_MS : CALL_CATCH_UP_MS))
             return;
         e = authorize(request);
+        /* A write that did not wait for a read index may have missed a recent grant. */
+        if (e == ERR_PERMISSION_DENIED && request->writes &&
+            !call_read_barrier(request, CALL_AVAILABLE))
+            return;
     }
     if (e == ERR_OK && !request->unmetered)
         e = call_apply_rate_limits(request);
@@ -374,14 +378,6 @@ static void renew(struct call *call, int64_t lease)
         forward_await_read_index(n, &call->waiter, lease);
 }
 
-static enum err check_write(struct node *n, const struct request *r)
-{
-    enum err e = request_check(r, &n->turn);
-    /* As in etcd, a client's transaction must not write the same key twice. Transactions that the
-     * server builds itself are exempt, so that they can delete a key and put it again. */
-    return e == ERR_KEY_DUPLICATE && r->auth_revision == REQUEST_BY_NODE ? ERR_OK : e;
-}
-
 void call_commit(struct call_request *request, const struct request *r)
 {
     struct call *call = request->call;
@@ -396,8 +392,10 @@ void call_commit(struct call_request *request, const struct request *r)
     if (r->type == REQUEST_TXN && r->txn.n_compares && !request->queue_next)
         request->queue =
             hash_bytes(machine_puts_fence(r) ? keys_prefix(KEYS_FENCE) : r->txn.compares[0].key, 0);
-    enum err e = check_write(call->node, &write);
-    if (e == ERR_OK)
+    enum err e = request_check(&write, &call->node->turn);
+    /* As in etcd, a client's transaction must not write the same key twice. Transactions that the
+     * server builds itself are exempt, so that they can delete a key and put it again. */
+    if (e == ERR_OK || (e == ERR_KEY_DUPLICATE && write.auth_revision == REQUEST_BY_NODE))
         e = machine_permits(&call->node->machine, &write);
     request->stage = CALL_COMMITTING;
     if (e == ERR_OK && r->type == REQUEST_LEASE_RENEW)

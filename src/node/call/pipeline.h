@@ -8,7 +8,8 @@
  *   route         A request whose maximum staleness is exceeded becomes strict. REST and gRPC
  *                 requests for another region were forwarded before (regional.h).
  *   read barrier  The request waits for a read index, as its consistency demands.
- *   authorize     Every resource is checked against the permissions of this moment.
+ *   authorize     Every resource is checked against the permissions of this moment. A CALL_LOCAL
+ *                 write that is denied waits for a read index, and is then checked again.
  *   admit         Rate limits and overload. A call is counted once, however often it runs.
  *   validate      ops->run reads the state, and answers or plans a write.
  *   commit        call_commit proposes the write. If a compare fails, the request runs again.
