@@ -731,7 +731,8 @@ struct catalog_write {
     /* One check for CATALOG_CHECK_ADD, or an array of n_checks for CATALOG_PUT. */
     const struct catalog_check *check;
     size_t n_checks;
-    /* The name of the instance's service, if the client gave it. Registrations ignore it. */
+    /* The name of the instance's service, if the client gave it. A registration that may take
+     * its ID from another service leaves it empty. */
     struct span service;
     /* True if the write must fail without a quorum instead of being accepted provisionally. */
     bool strict;

@@ -106,6 +106,13 @@ static uint64_t slot_of(const struct catalog_write *w)
     return slot;
 }
 
+static uint64_t caller_of(const struct provisional_body *b)
+{
+    uint64_t hash = catalog_hash(b->author, b->author.len);
+    hash = catalog_hash(b->credential, hash + b->credential.len);
+    return catalog_hash(b->place.service, hash + b->place.service.len);
+}
+
 static int64_t period_of(const struct catalog_write *w)
 {
     int64_t most = 0;
@@ -117,20 +124,40 @@ static int64_t period_of(const struct catalog_write *w)
     return most < UINT32_MAX ? most : UINT32_MAX;
 }
 
-/* Removes the instance's older pending writes that the one at index `at` supersedes. The first
- * registration is kept, because later writes need the instance. A write that was also proposed to
- * Raft (stamp is set) is kept, because that proposal may still commit. */
+/* True if the client write `old` may be removed in favour of the newer write `e`. It is kept in
+ * these cases:
+ * - It was also proposed to Raft (stamp is set), and that proposal may still commit.
+ * - The current merge covers it but not `e`. Otherwise a client that keeps writing could keep its
+ *   instance from ever being merged.
+ * - It has another caller or service, so that the merge may authorize it and refuse `e`.
+ * - It is a registration that may take the ID from another service, which `e` may not. */
+static bool may_replace(const struct provisional *p, const struct provisional_entry *old,
+                        const struct provisional_entry *e)
+{
+    if (old->stamp || e->verdict || (old->number <= p->round_newest && e->number > p->round_newest))
+        return false;
+    return old->caller == e->caller &&
+           !(e->op == CATALOG_REGISTER && e->names_service && !old->names_service);
+}
+
+/* Removes the instance's older pending writes that the one at index `at` supersedes. The caller's
+ * first registration is kept, because later writes need the instance. A deregistration that names
+ * its service keeps the last registration, which may have taken the ID from another service. */
 static void supersede(struct provisional *p, struct provisional_instance_writes *g, size_t at)
 {
     const struct provisional_entry *e = g->entries.items[at];
     size_t first = at;
+    bool keeps_registration = e->op == CATALOG_DEREGISTER && e->names_service;
     for (size_t i = at; i-- > 0 && g->entries.items[i]->op != CATALOG_DEREGISTER;)
-        first = g->entries.items[i]->op == CATALOG_REGISTER ? i : first;
+        if (g->entries.items[i]->op == CATALOG_REGISTER && g->entries.items[i]->caller == e->caller)
+            first = i;
     while (at-- > 0) {
         const struct provisional_entry *old = g->entries.items[at];
         bool needless = e->op == CATALOG_DEREGISTER || (old->slot == e->slot && at != first);
+        if (keeps_registration && old->op == CATALOG_REGISTER && !old->names_service)
+            needless = keeps_registration = false;
         if (old->verdict ? needless || e->op == CATALOG_REGISTER
-                         : needless && !old->stamp && !e->verdict)
+                         : needless && may_replace(p, old, e))
             provisional_remove_entry(p, g, at);
     }
 }
@@ -179,6 +206,8 @@ enum err provisional_insert_entry(struct provisional *p, struct provisional_entr
     *e = head;
     e->op = b.write.op;
     e->slot = slot_of(&b.write);
+    e->caller = caller_of(&b);
+    e->names_service = b.names_service;
     e->period_ms = period_of(&b.write);
     memcpy(e->body, body.data, e->size = body.len);
     if (!e->verdict) {
@@ -218,8 +247,11 @@ static enum err add(struct provisional *p, struct provisional_entry head,
 enum err provisional_add_write(struct provisional *p, const struct catalog_write *w,
                                const struct provisional_origin *o)
 {
-    struct provisional_body b = { *w, catalog_key_parts_for_write(p->catalog, w, &p->scratch),
-                                  o->author };
+    struct provisional_body b = { .write = *w,
+                                  .place = catalog_key_parts_for_write(p->catalog, w, &p->scratch),
+                                  .author = o->author,
+                                  .credential = o->extended ? o->credential : SPAN_NONE,
+                                  .names_service = o->extended && w->service.len };
     const struct catalog_instance *i = catalog_find_instance_by_key(p->catalog, &b.place);
     if (w->op == CATALOG_CHECK_UPDATE) /* truncate it, to save space in the journal */
         b.write.text = utf8_truncate(w->text, CATALOG_OUTPUT_MAX);

@@ -4,7 +4,8 @@
  * The catalog shows the committed state with each group's entries replayed on top, oldest first. A
  * merge replays only the entries that win and commits the difference in one guarded transaction.
  * Members copy each other's entries, and each member merges all the entries that it has; a second
- * merge changes nothing.
+ * merge changes nothing. The member that accepted a write may have missed a revocation, so the
+ * merge authorizes each entry again.
  *
  * This module works with ages, not clock readings, and does no I/O. See docs/services/partitions.md
  * for the rules. */
@@ -53,6 +54,10 @@ struct provisional_origin {
     /* If this write was also proposed to Raft, the wall clock time in that command, by which its
      * commit is recognized. Otherwise 0. */
     int64_t stamp;
+    /* True if the entry may record the credential, and that the client named the service. Members
+     * below cluster version MACHINE_LEVEL_CALLERS cannot read such an entry. */
+    bool extended;
+    struct span credential; /* identifies the author's credential; empty if there is none */
 };
 /* Adds a client write. Returns ERR_JOURNAL_FULL if a limit is reached. */
 enum err provisional_add_write(struct provisional *p, const struct catalog_write *w,
@@ -109,6 +114,9 @@ void provisional_record_ttl_update_time(struct provisional *p, const struct cata
 void provisional_record_check_edit_time(struct provisional *p, const struct catalog_write *w,
                                         const struct catalog_key_parts *key_parts,
                                         int64_t accepted_ms);
+/* Limits the next merge to the entries that exist now. Call it before requesting the merge's read
+ * index, which then covers every revocation that preceded one of these entries. */
+void provisional_limit_next_merge(struct provisional *p);
 /* Selects the next batch of pending writes to merge, and appends a request for the other members to
  * `peer_request`. The request names the committed writes that may conflict with the batch, and asks
  * how long ago each was accepted. */
@@ -127,9 +135,21 @@ struct provisional_merge {
     size_t losers;
     struct txn txn; /* has no operations if nothing needs to be written */
 };
+/* A key that the merge would write on behalf of a client. */
+struct provisional_access {
+    struct span author, credential, key;
+    int64_t accepted_wall_ms;
+};
+struct provisional_authorizer {
+    void *context;
+    enum err (*authorize)(void *context, const struct provisional_access *a);
+    /* Called once for each entry that is dropped because `authorize` returned the error e. */
+    void (*dropped)(void *context, const struct provisional_access *a, enum err e);
+};
 /* Builds the transaction that merges the next instance's pending writes in the current batch.
  * Returns false if the batch is finished. */
-bool provisional_build_next_merge_txn(struct provisional *p, struct arena *arena,
-                                      struct provisional_merge *out);
+bool provisional_build_next_merge_txn(struct provisional *p,
+                                      const struct provisional_authorizer *authorizer,
+                                      struct arena *arena, struct provisional_merge *out);
 /* Removes the merged entries. Call it after the transaction was applied, or if it was empty. */
 void provisional_remove_merged_writes(struct provisional *p, struct span group, uint64_t newest);

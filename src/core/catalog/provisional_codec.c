@@ -4,7 +4,8 @@
 #include "base/take.h"
 #include "core/catalog/provisional_int.h"
 
-enum { REPLACE = 1, ANEW = 2, ON = 4, FLAGS = 7, TEXT_MAX = 4 << 20 };
+enum { REPLACE = 1, ANEW = 2, ON = 4, NAMES_SERVICE = 8, CREDENTIAL = 16, FLAGS = 31 };
+enum { TEXT_MAX = 4 << 20 };
 
 static void write_record(const struct catalog_write *w, struct buf *out)
 {
@@ -33,10 +34,13 @@ void provisional_encode_entry_body(const struct provisional_body *b, struct buf 
                                   b->place.id, b->author,        of_check ? w->check_id : SPAN_NONE,
                                   w->text };
     buf_u8(out, (uint8_t)w->op);
-    buf_u8(out, (uint8_t)(w->replace * REPLACE + w->anew * ANEW + w->on * ON));
+    buf_u8(out, (uint8_t)(w->replace * REPLACE + w->anew * ANEW + w->on * ON +
+                          b->names_service * NAMES_SERVICE + (b->credential.len ? CREDENTIAL : 0)));
     buf_u8(out, (uint8_t)w->status);
     for (size_t i = 0; i < sizeof(texts) / sizeof(*texts); i++)
         buf_sized(out, texts[i]);
+    if (b->credential.len)
+        buf_sized(out, b->credential);
     if (w->op == CATALOG_REGISTER || w->op == CATALOG_CHECK_ADD)
         write_record(w, out);
 }
@@ -80,6 +84,8 @@ bool provisional_decode_entry_body(struct span in, struct arena *arena,
                              &out->author,   &w->check_id,        &w->text };
     for (size_t i = 0; i < sizeof(texts) / sizeof(*texts); i++)
         *texts[i] = decoder_read_bytes(&t, TEXT_MAX);
+    out->credential = flags & CREDENTIAL ? decoder_read_bytes(&t, TEXT_MAX) : SPAN_NONE;
+    out->names_service = flags & NAMES_SERVICE;
     w->agent = out->place.agent;
     w->id = out->place.id;
     if ((w->op == CATALOG_REGISTER || w->op == CATALOG_CHECK_ADD) && !read_record(&t, out))

@@ -4,8 +4,21 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
+/* Refuses some entries, depending on the input. */
+static enum err authorize(void *context, const struct provisional_access *a)
+{
+    (void)context;
+    return a->author.len % 2 ? ERR_PERMISSION_DENIED : ERR_OK;
+}
+
+static void dropped(void *context, const struct provisional_access *a, enum err e)
+{
+    CHECK(authorize(context, a) == e && e != ERR_OK);
+}
+
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
+    static const struct provisional_authorizer authorizer = { NULL, authorize, dropped };
     struct alloc heap;
     struct arena arena;
     struct buf saved;
@@ -24,8 +37,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     provisional_apply_peer_write_times(p, span_of(data, size), 0);
     provisional_answer_write_time_query(p, span_of(data, size), &saved);
     buf_reset(&saved);
+    provisional_limit_next_merge(p);
     provisional_begin_merge(p, &saved);
-    while (provisional_build_next_merge_txn(p, &arena, &m))
+    while (provisional_build_next_merge_txn(p, &authorizer, &arena, &m))
         provisional_remove_merged_writes(p, m.group, m.newest);
     provisional_writes_close(p);
     catalog_close(c);

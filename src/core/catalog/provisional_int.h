@@ -16,6 +16,7 @@ struct provisional_entry {
     /* Hash of the operation and its check IDs; a newer entry with an equal hash supersedes this
      * one. */
     uint64_t slot;
+    uint64_t caller;     /* hash of the author, the credential and the service */
     int64_t accepted_ms; /* when the write was accepted, on this member's monotonic clock */
     int64_t seen;        /* the revision that the written key had when this write was accepted */
     int64_t stamp;
@@ -25,6 +26,7 @@ struct provisional_entry {
     /* True if accepted_ms is only an estimate from the wall clock, because of a restart. */
     bool estimated;
     bool verdict;
+    bool names_service; /* as in struct provisional_body */
     /* For a local probe result: consecutive failures that have not changed the status yet. */
     uint16_t failures;
     size_t size;
@@ -34,7 +36,10 @@ struct provisional_entry {
 struct provisional_body {
     struct catalog_write write;
     struct catalog_key_parts place;
-    struct span author;
+    struct span author, credential;
+    /* True if the client named the service, so that the write must not change an instance that has
+     * the same ID under another service. */
+    bool names_service;
 };
 
 struct provisional_instance_writes {
@@ -63,6 +68,15 @@ struct provisional {
     struct map arrivals;
     struct buf round; /* names of the groups (one per instance) in the current batch of merges */
     size_t round_at;
+    uint64_t round_newest; /* the batch covers the entries up to this sequence number */
+    /* Set only while a merge transaction is being built. */
+    const struct provisional_authorizer *authorizer;
+    /* The first entry that the authorizer refused for that transaction, or NULL. */
+    struct {
+        const struct provisional_entry *entry;
+        struct provisional_access access;
+        enum err err;
+    } refused;
     struct prng prng;
     /* Temporary memory, valid during one call of a function in provisional.h. */
     struct arena scratch;

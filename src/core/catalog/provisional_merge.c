@@ -218,6 +218,41 @@ bool provisional_is_ready_to_merge(const struct provisional *p,
     return true;
 }
 
+/* ---- authorizing ---- */
+
+/* Checks that the author of the pending write `e` may still write `key`. Records the first refusal
+ * in p->refused, upon which the merge drops that entry and replays the others again. */
+static void authorize(struct provisional *p, const struct provisional_entry *e,
+                      const struct provisional_body *b, struct span key)
+{
+    if (!p->authorizer || p->refused.entry || e->verdict)
+        return;
+    p->refused.access = (struct provisional_access){ b->author, b->credential, key,
+                                                     provisional_entry_wall_ms(p, e) };
+    p->refused.err = p->authorizer->authorize(p->authorizer->context, &p->refused.access);
+    if (p->refused.err != ERR_OK)
+        p->refused.entry = e;
+}
+
+/* Authorizes the keys that `e` writes in the current state. They can differ from those that it
+ * wrote when it was accepted, for example if its instance ID now belongs to another service. */
+static void authorize_txn(struct provisional *p, const struct provisional_entry *e,
+                          const struct provisional_body *b, const struct txn *t)
+{
+    /* An entry without a body is a step of the merge itself, and not a client's write. */
+    for (size_t i = 0; e->size && i < t->n_ops; i++)
+        authorize(p, e, b, t->ops[i].type == KV_OP_PUT ? t->ops[i].put.key : t->ops[i].del.key);
+}
+
+/* True if the write names a service, but its instance ID now belongs to another one. */
+static bool is_for_other_service(const struct provisional *p, const struct provisional_body *b)
+{
+    const struct catalog_agent *a =
+        b->names_service ? catalog_find_agent_in_ns(p->catalog, b->place.ns, b->place.agent) : NULL;
+    const struct catalog_instance *i = a ? catalog_find_instance(a, b->place.id) : NULL;
+    return i && i->record && !span_equal(i->service->key, b->place.service);
+}
+
 /* ---- replaying ---- */
 
 static struct catalog_write_context scope_of(struct provisional *p,
@@ -314,17 +349,27 @@ static bool keep_later_writes(const struct provisional *p,
     return true;
 }
 
+static enum err build_txn(const struct catalog_write_context *x, const struct provisional_entry *e,
+                          const struct catalog_write *w, struct txn *out)
+{
+    if (e->op != CATALOG_CHECK_UPDATE)
+        return catalog_build_write_txn(x, w, out);
+    return catalog_build_update_check_txn(x, w->check_id, w->status, w->text,
+                                          !e->verdict || w->status != CATALOG_CRITICAL, out);
+}
+
 static void apply(struct provisional *p, struct provisional_instance_writes *g,
                   struct provisional_entry *e, const struct provisional_body *b, bool merging)
 {
     const struct catalog_write *w = &b->write;
     struct catalog_write_context x = scope_of(p, e, &b->place);
     struct txn t;
-    enum err err =
-        e->op == CATALOG_CHECK_UPDATE
-            ? catalog_build_update_check_txn(&x, w->check_id, w->status, w->text,
-                                             !e->verdict || w->status != CATALOG_CRITICAL, &t)
-            : catalog_build_write_txn(&x, w, &t);
+    /* If the ID belongs to another service, a deregistration still writes its own tombstone, so
+     * that an older pending registration on another member loses. */
+    bool foreign = is_for_other_service(p, b);
+    if (merging && foreign && e->op != CATALOG_DEREGISTER)
+        e->fate = PROVISIONAL_LOSES;
+    enum err err = foreign ? ERR_INSTANCE_NOT_FOUND : build_txn(&x, e, w, &t);
     if (merging && err == ERR_OK && provisional_op_is_last_writer_wins(e->op) &&
         !keep_later_writes(p, g, e, &b->place, &t)) {
         e->fate = PROVISIONAL_LOSES;
@@ -338,8 +383,10 @@ static void apply(struct provisional *p, struct provisional_instance_writes *g,
         was_written_later(
             p, provisional_build_store_key_for_op(CATALOG_MAINTAIN, &b->place, x.arena), e))
         shown.on = false;
-    if (err == ERR_OK)
+    if (err == ERR_OK) {
+        authorize_txn(p, e, b, &t);
         apply_to_overlay(p, g, &x, &shown, &t);
+    }
     if (provisional_op_is_last_writer_wins(e->op) && (err == ERR_OK || e->op == CATALOG_DEREGISTER))
         rewrite_winner(p, g, &x, e, provisional_build_store_key_for_op(e->op, &b->place, x.arena));
     catalog_overlay_reindex(p->catalog, x.kv, g->shadows);
@@ -423,6 +470,7 @@ static void end_earlier_maintenance(struct provisional *p, struct provisional_in
     if (!catalog_get_key_from_overlay_or_store(p->catalog, p->now.kv, key) ||
         was_written_later(p, key, e))
         return;
+    authorize(p, e, &b, key);
     b.write.op = off.op;
     b.write.on = false;
     apply(p, g, &off, &b, true);
@@ -466,6 +514,8 @@ void provisional_replay_writes_into_overlay(struct provisional *p,
          * because a replayed registration can change the name. */
         if (k == 0)
             committed = provisional_find_committed_instance_key(p, b.place);
+        authorize(p, e, &b,
+                  provisional_build_store_key_for_op(CATALOG_REGISTER, &b.place, &p->scratch));
         if (only_winning_writes && e->fate == PROVISIONAL_LOSES)
             end_earlier_maintenance(p, writes, e, b);
         if (e->fate == PROVISIONAL_LOSES || (only_winning_writes && e->fate == PROVISIONAL_WAITS))
@@ -535,14 +585,19 @@ static bool write_shadow(const struct provisional *p, const struct catalog_overl
     return true;
 }
 
-static void plan(struct provisional *p, struct provisional_instance_writes *g, struct arena *arena,
+static void plan(struct provisional *p, struct provisional_instance_writes *g,
+                 const struct provisional_authorizer *authorizer, struct arena *arena,
                  struct provisional_merge *out)
 {
     bool fits = true;
     *out = (struct provisional_merge){ .group = arena_copy(arena, span_of(g->name, g->size)),
-                                       .newest = p->stats.newest,
+                                       .newest = p->round_newest,
                                        .txn.arena = arena };
+    p->authorizer = authorizer;
     provisional_replay_writes_into_overlay(p, g, true);
+    p->authorizer = NULL;
+    if (p->refused.entry)
+        return;
     g->merge_stamp = p->now.wall_ms;
     g->merged_ms = p->now.clock_ms;
     int64_t check_late_ms = 0;
@@ -562,23 +617,85 @@ static void plan(struct provisional *p, struct provisional_instance_writes *g, s
     }
 }
 
-bool provisional_build_next_merge_txn(struct provisional *p, struct arena *arena,
-                                      struct provisional_merge *out)
+void provisional_limit_next_merge(struct provisional *p)
+{
+    p->round_newest = p->stats.newest;
+}
+
+/* Returns how many of the instance's entries, from the oldest on, the current batch covers. Returns
+ * 0 if an entry outside the batch is older than one inside, because they must be merged in
+ * order. */
+static size_t count_in_batch(const struct provisional *p,
+                             const struct provisional_instance_writes *g)
+{
+    size_t n = 0;
+    while (n < g->entries.n && g->entries.items[n]->number <= p->round_newest)
+        n++;
+    for (size_t i = n; i < g->entries.n; i++)
+        if (g->entries.items[i]->number <= p->round_newest)
+            return 0;
+    return n;
+}
+
+static void drop_refused_entry(struct provisional *p, struct provisional_instance_writes *g,
+                               const struct provisional_authorizer *authorizer)
+{
+    size_t at = 0;
+    while (g->entries.items[at] != p->refused.entry)
+        at++;
+    authorizer->dropped(authorizer->context, &p->refused.access, p->refused.err);
+    p->refused.entry = NULL;
+    provisional_remove_entry(p, g, at);
+    p->stats.merges++;
+    provisional_apply_writes_to_catalog(p, g);
+}
+
+enum merge_step { MERGE_PLANNED, MERGE_POSTPONED, MERGE_DROPPED_ENTRY };
+
+static enum merge_step plan_batch_entries(struct provisional *p,
+                                          struct provisional_instance_writes *g,
+                                          const struct provisional_authorizer *authorizer,
+                                          struct arena *arena, struct provisional_merge *out)
+{
+    size_t all = g->entries.n, covered = count_in_batch(p, g);
+    if (!covered)
+        return MERGE_POSTPONED;
+    /* Hide the newer entries while planning. They still show that the instance is alive. */
+    if (covered < all)
+        g->alive_ms = last_activity_ms(g);
+    g->entries.n = covered;
+    bool waits = decide(p, g, true);
+    if (!waits)
+        plan(p, g, authorizer, arena, out);
+    g->entries.n = all;
+    if (p->refused.entry) {
+        drop_refused_entry(p, g, authorizer);
+        return MERGE_DROPPED_ENTRY;
+    }
+    bool begins_wait = waits && g->waiting_ms == PROVISIONAL_NEVER;
+    if (begins_wait)
+        g->waiting_ms = p->now.clock_ms;
+    if (begins_wait || covered < all)
+        provisional_apply_writes_to_catalog(p, g);
+    return waits ? MERGE_POSTPONED : MERGE_PLANNED;
+}
+
+bool provisional_build_next_merge_txn(struct provisional *p,
+                                      const struct provisional_authorizer *authorizer,
+                                      struct arena *arena, struct provisional_merge *out)
 {
     struct span rest = span_from(buf_all(&p->round), p->round_at), name;
     while (span_sized(&rest, SIZE_MAX, &name)) {
-        struct provisional_instance_writes *g =
-            (struct provisional_instance_writes *)tree_find(&p->groups, &name);
+        enum merge_step step;
         p->round_at = p->round.len - rest.len;
-        arena_reset(&p->scratch);
-        if (g && !decide(p, g, true)) {
-            plan(p, g, arena, out);
+        do {
+            struct provisional_instance_writes *g =
+                (struct provisional_instance_writes *)tree_find(&p->groups, &name);
+            arena_reset(&p->scratch);
+            step = g ? plan_batch_entries(p, g, authorizer, arena, out) : MERGE_POSTPONED;
+        } while (step == MERGE_DROPPED_ENTRY);
+        if (step == MERGE_PLANNED)
             return true;
-        }
-        if (g && g->waiting_ms == PROVISIONAL_NEVER) {
-            g->waiting_ms = p->now.clock_ms;
-            provisional_apply_writes_to_catalog(p, g);
-        }
     }
     return false;
 }

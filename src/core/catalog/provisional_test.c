@@ -1,4 +1,4 @@
-/* Tests the journal's limits. Partition scenarios are tested in tests/sim/partition. */
+/* Tests the journal's limits and batches. Partitions are tested in tests/sim/partition. */
 #include <stdio.h>
 #include "base/test.h"
 #include "core/catalog/provisional.h"
@@ -44,4 +44,48 @@ TEST(provisional_journal_is_bounded)
 TEST(provisional_repeats_take_no_room)
 {
     EXPECT(fill(1000, 0, 0, 0) == 1000);
+}
+
+static enum err count_and_allow(void *context, const struct provisional_access *a)
+{
+    ((size_t *)context)[a->accepted_wall_ms]++;
+    return ERR_OK;
+}
+
+/* The merge's read index does not cover the revocations that precede a later write. That write must
+ * wait for the next merge, and must not displace the earlier one from this merge. */
+TEST(provisional_merge_omits_writes_after_its_read_index)
+{
+    struct alloc heap;
+    struct arena arena;
+    struct buf question;
+    struct provisional_merge m;
+    size_t authorized[2] = { 0 }; /* by the time of the write */
+    const struct provisional_authorizer authorizer = { authorized, count_and_allow, NULL };
+    const struct catalog_write w = { .op = CATALOG_DEREGISTER,
+                                     .ns = SPAN(CATALOG_NS),
+                                     .service = SPAN("web"),
+                                     .agent = SPAN("10.0.0.1"),
+                                     .id = SPAN("1") };
+    alloc_heap(&heap);
+    arena_open(&arena, &heap);
+    buf_open(&question, &heap);
+    struct kv *kv = kv_open(&heap);
+    struct catalog *c = catalog_open(&heap);
+    struct provisional *p = provisional_writes_open(c, 1);
+    provisional_set_store_and_clocks(p, (struct provisional_context){ kv, 1, 1 });
+    EXPECT(provisional_add_write(p, &w, &(struct provisional_origin){ .accepted_ms = 0 }) ==
+           ERR_OK);
+    provisional_limit_next_merge(p);
+    EXPECT(provisional_add_write(p, &w, &(struct provisional_origin){ .accepted_ms = 1 }) ==
+           ERR_OK);
+    provisional_begin_merge(p, &question);
+    EXPECT(provisional_build_next_merge_txn(p, &authorizer, &arena, &m));
+    provisional_remove_merged_writes(p, m.group, m.newest);
+    EXPECT(authorized[0] && !authorized[1] && provisional_get_stats(p)->entries == 1);
+    provisional_writes_close(p);
+    catalog_close(c);
+    kv_close(kv);
+    buf_close(&question);
+    arena_close(&arena);
 }

@@ -361,6 +361,17 @@ static void audit_end(struct node *n, struct audit_note *note, enum err e,
     note_close(n, note);
 }
 
+void audit_log_refused_merge(struct node *n, struct span user, struct span key, enum err e)
+{
+    struct audit_note *note = note_open(n, "merge", "", user);
+    if (!note)
+        return;
+    struct jsonw w = { &note->text, true };
+    jsonw_put_string(&w, "request", "provisional");
+    write_named(&w, "key", key);
+    audit_end(n, note, e, NULL, NULL);
+}
+
 void audit_log_secret_read(struct call *call, const struct secret_ask *a, int64_t version,
                            enum err e)
 {

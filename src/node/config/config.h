@@ -64,6 +64,8 @@ void audit_reopen_file(struct node *n);
 /* Starts the record of a write that is about to be proposed. Returns NULL if the audit log is
  * off. */
 struct proposal_observer *audit_begin_write_record(struct call *call, const struct request *r);
+/* Logs that the merge has refused a provisional write of `user` to `key`, for the reason e. */
+void audit_log_refused_merge(struct node *n, struct span user, struct span key, enum err e);
 /* Logs a write that the node itself has just proposed, without a client request. api_name is logged
  * as the API that the write came from. */
 void audit_log_internal_write(struct node *n, const struct request *r, const char *api_name);

@@ -16,7 +16,8 @@ static struct catalog_write make_write(struct eureka_query *q, const struct cata
     struct arena *arena = &q->owner->arena;
     return (struct catalog_write){ .ns = SPAN(CATALOG_NS),
                                    .agent = arena_copy(arena, i->agent->text),
-                                   .id = arena_copy(arena, catalog_instance_id(i)) };
+                                   .id = arena_copy(arena, catalog_instance_id(i)),
+                                   .service = q->call.app };
 }
 
 static void finish(struct call *call, enum err e)
@@ -102,9 +103,11 @@ static void on_old_removed(struct call *call, enum err e)
 static void on_registered(struct call *call, enum err e)
 {
     struct eureka_query *q = eureka_of(call);
-    struct catalog_write ask = {
-        .op = CATALOG_DEREGISTER, .ns = SPAN(CATALOG_NS), .agent = q->moved, .id = q->id
-    };
+    struct catalog_write ask = { .op = CATALOG_DEREGISTER,
+                                 .ns = SPAN(CATALOG_NS),
+                                 .agent = q->moved,
+                                 .id = q->id,
+                                 .service = q->call.app };
     if (e == ERR_OK && !call->provisional && lost_claim(q)) {
         ask.agent = q->agent;
         registry_write(call, &ask, on_claim_withdrawn);
@@ -123,6 +126,7 @@ static void rewrite(struct eureka_query *q, struct span agent, bool anew, regist
                                  .ns = SPAN(CATALOG_NS),
                                  .agent = agent,
                                  .id = q->id,
+                                 .service = q->call.op == EUREKA_REGISTER ? SPAN_NONE : q->call.app,
                                  .record = &q->record,
                                  .anew = anew };
     registry_read_modify_write(q->owner, &ask, revise, on_registered);
@@ -265,6 +269,13 @@ static void begin_register(struct eureka_query *q)
 
 /* ---- changing an existing instance ---- */
 
+/* Makes the client register again, unless it has just done so through another member. */
+static void refuse_renewal(struct eureka_query *q, const char *why)
+{
+    if (call_read_barrier(&q->request, CALL_AVAILABLE))
+        eureka_refuse(q, ERR_INSTANCE_NOT_FOUND, why);
+}
+
 static void renew(struct eureka_query *q, const struct catalog_instance *i)
 {
     struct catalog_write ask = make_write(q, i);
@@ -272,10 +283,10 @@ static void renew(struct eureka_query *q, const struct catalog_instance *i)
     ask.status = CATALOG_PASSING;
     enum eureka_status status;
     if (eureka_get_effective_status(i, &q->owner->arena, &status) && status == EUREKA_UNKNOWN)
-        eureka_refuse(q, ERR_INSTANCE_NOT_FOUND, "its status is UNKNOWN: register it again");
+        refuse_renewal(q, "its status is UNKNOWN: register it again");
     else if (!eureka_registration_is_up_to_date(&q->record, q->call.dirty_ms, &q->owner->arena,
                                                 &ask.check_id))
-        eureka_refuse(q, ERR_INSTANCE_NOT_FOUND, "the client has changed it: register it again");
+        refuse_renewal(q, "the client has changed it: register it again");
     else if (ask.check_id.len)
         registry_write(q->owner, &ask, finish);
     else

@@ -1,6 +1,6 @@
 /* Records which credential a caller presented, and checks later whether it is still valid. Vault
  * tokens and signed event stream URLs carry such a record, so that they cannot outlive the
- * credential that they were obtained with. */
+ * credential that they were obtained with. So do provisional writes to the service registry. */
 #include "node/identity/login_int.h"
 #include "core/account/account.h"
 #include "wire/oidc/oidc.h"
@@ -175,4 +175,65 @@ bool credential_is_trusted(struct node *n, const struct bearer_origin *o)
         return false;
     token_cache_add(seen, hash, SPAN("-"), 0, now_ms + LOGIN_TRUST_MS);
     return true;
+}
+
+/* ---- references, for writes that are authorized again later ---- */
+
+/* Returns the time at which the Vault token stored at `key` expires, together with its ancestors or
+ * with the credential that they were obtained with. Returns 0 if it never does. */
+static int64_t vault_token_end_ms(struct node *n, struct span key)
+{
+    struct bearer_token t;
+    int64_t end_ms = 0;
+    for (int i = 0; i <= CLIENT_TOKEN_GENERATIONS_MAX; i++) {
+        const struct kv_version *v = kv_get(n->machine.kv, key, 0);
+        if (!v || bearer_token_read(kv_value(v), &t) != ERR_OK)
+            break;
+        end_ms = bearer_sooner(end_ms, t.expires_ms);
+        key = bearer_parent(&t, &n->turn);
+        if (!key.len)
+            return bearer_sooner(end_ms, credential_expiry_ms(n, &t));
+    }
+    return end_ms;
+}
+
+/* The reference is a struct bearer_origin. Its ends_ms is the time after which the credential can
+ * no longer be checked, because the cluster forgets or refuses it once it has expired. */
+struct span credential_encode_reference(struct call *call)
+{
+    struct node *n = call->node;
+    const struct caller *c = &call->caller;
+    struct buf bytes;
+    if (!auth_enabled(n->machine.auth) ||
+        (!c->who && (call->from->relayed || call->from->child || !call->from->certificate.len)))
+        return SPAN_NONE;
+    struct bearer_token t = { .user = principal_name(c->who),
+                              .origin = credential_describe_caller_login(call, c->said) };
+    if (!c->who)
+        t.origin.password = SPAN_NONE; /* A new password does not revoke a certificate. */
+    else if (t.origin.kind == BEARER_ORIGIN_TOKEN)
+        t.origin.ends_ms = vault_token_end_ms(n, t.origin.id);
+    else
+        t.origin.ends_ms = t.origin.kind == BEARER_ORIGIN_KEY ? account_end_ms(n, &t) : 0;
+    buf_open(&bytes, call->arena.alloc);
+    bearer_origin_write(&t.origin, &bytes);
+    return arena_take(&call->arena, &bytes);
+}
+
+bool credential_reference_is_revoked(struct node *n, struct span user, struct span reference,
+                                     int64_t used_ms)
+{
+    struct bearer_token t = { .user = user };
+    if (!reference.len)
+        return false;
+    if (!bearer_origin_read(&reference, &t.origin))
+        return true;
+    bool expired = t.origin.ends_ms && t.origin.ends_ms <= loop_wall_ms(n->loop);
+    if (t.origin.kind == BEARER_ORIGIN_TOKEN)
+        return !expired && client_token_load_if_valid(n, t.origin.id, &t) != ERR_OK;
+    t.origin.ends_ms = 0;
+    int64_t end_ms = credential_expiry_ms(n, &t);
+    if (end_ms == BEARER_ENDED || !credential_is_trusted(n, &t.origin))
+        return !expired;
+    return end_ms && end_ms <= used_ms;
 }

@@ -76,6 +76,7 @@ struct identity {
     int64_t clients_sweep_revision, clients_swept_revision;
     struct revision_age revision_ages[REVISION_AGES];
     int64_t keep_signouts_ms;  /* see may_forget_signout */
+    bool keeps_revocations;    /* see revocations_keep_expired */
     struct reach *reconciling; /* the stepwise changes of users and roles, newest first */
 };
 

@@ -326,8 +326,14 @@ static bool is_deletable(struct node *n, const struct kv_version *v)
         v->mod_revision > n->state.identity->clients_swept_revision)
         return false;
     return revocations_count(n) > CROWDED ||
-           (span_starts(kv_key(v), SPAN(SIGNOUTS)) ? may_forget_signout(n, kv_key(v))
-                                                   : has_outlived_token(n, v));
+           (span_starts(kv_key(v), SPAN(SIGNOUTS))
+                ? may_forget_signout(n, kv_key(v))
+                : !n->state.identity->keeps_revocations && has_outlived_token(n, v));
+}
+
+void revocations_keep_expired(struct node *n, bool keep)
+{
+    n->state.identity->keeps_revocations = keep;
 }
 
 void revocations_tick(struct node *n)

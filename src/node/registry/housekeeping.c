@@ -1,5 +1,6 @@
 /* The leader's registry maintenance, run each second: hides and then removes instances that have
  * been critical for too long, deletes old tombstones, and writes the hashes of service lists. */
+#include "node/identity/identity.h"
 #include "node/registry/partition.h"
 
 enum {
@@ -75,6 +76,8 @@ void registry_purge_expired_instances_step(struct node *n)
     /* Keep tombstones while a member may have unmerged provisional writes. Without its tombstone, a
      * deregistration would be undone by an older provisional registration. */
     bool keeps_tombstones = registry_may_have_unmerged_writes(n);
+    /* Likewise, the merge must be able to tell that a token was logged out before it expired. */
+    revocations_keep_expired(n, keeps_tombstones);
     d->lists_due = true;
     if (!replica_clock_is_trusted(n))
         return;

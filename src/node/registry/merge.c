@@ -1,7 +1,9 @@
 /* Commits the registry writes that this member accepted without a quorum, once it has a leader
  * again. Each round obtains a read index, asks the other members for the ages of conflicting
- * writes, and proposes one transaction for each instance. Writes that fail are retried in the next
- * round. */
+ * writes, authorizes the writes again, and proposes one transaction for each instance. Writes that
+ * fail are retried in the next round. */
+#include "base/format.h"
+#include "node/identity/identity.h"
 #include "node/registry/partition.h"
 
 enum { MERGE_WAIT_MS = 3000 }; /* the longest wait for a member to reply or reconnect */
@@ -40,8 +42,8 @@ static void propose(struct node *n, const struct provisional_merge *m)
 {
     static const struct waiter_ops ops = { .replied = on_replied };
     struct merge_proposal *p = mem_alloc(&n->alloc, sizeof(*p) + m->group.len);
-    /* Propose with the server's own permissions. The caller was authorized when the provisional
-     * write was accepted. */
+    /* Propose with the server's own permissions, because the transaction can combine the writes of
+     * several callers. Each of them has just been authorized. */
     struct request r = txn_to_request(&m->txn, true);
     *p = (struct merge_proposal){ { .ops = &ops }, n, m->newest, m->losers, m->group.len };
     memcpy(p->group, m->group.data, m->group.len);
@@ -52,13 +54,39 @@ static void propose(struct node *n, const struct provisional_merge *m)
         mem_free(&n->alloc, p, sizeof(*p) + p->size);
 }
 
+/* Authorizes against this member's state, which includes every revocation that was acknowledged
+ * before the write was accepted (provisional_limit_next_merge). */
+static enum err authorize(void *context, const struct provisional_access *a)
+{
+    struct node *n = context;
+    if (!auth_enabled(n->machine.auth))
+        return ERR_OK;
+    if (credential_reference_is_revoked(n, a->author, a->credential, a->accepted_wall_ms))
+        return ERR_AUTH_TOKEN;
+    if (account_user_is_disabled(n, a->author))
+        return ERR_PERMISSION_DENIED;
+    return authorize_user_for_resource(n, a->author, call_acl_resource_for_key(CALL_PUT, a->key));
+}
+
+static void on_dropped(void *context, const struct provisional_access *a, enum err e)
+{
+    struct node *n = context;
+    n->metrics.provisional_dropped++;
+    audit_log_refused_merge(n, a->author, a->key, e);
+    slog(SLOG_WARN,
+         "dropped a provisional registry write, because its caller is no longer authorized",
+         "user=%s key=%s error=%s", slog_quote(arena_format(&n->turn, "%.*s", SPAN_ARG(a->author))),
+         slog_quote(arena_format(&n->turn, "%.*s", SPAN_ARG(a->key))), err_code(e));
+}
+
 static void propose_all(struct node *n)
 {
+    const struct provisional_authorizer authorizer = { n, authorize, on_dropped };
     struct provisional_merge m;
     merging_of(n)->phase = MERGE_IDLE;
     for (bool more = true; more;) {
         more = provisional_build_next_merge_txn(registry_get_mutable_provisional_writes(n),
-                                                &n->turn, &m);
+                                                &authorizer, &n->turn, &m);
         registry_notify_of_provisional_changes(n);
         if (more && m.txn.n_ops)
             propose(n, &m);
@@ -120,6 +148,7 @@ void registry_journal_merge_tick(struct node *n)
     } else if (m->phase == MERGE_IDLE && !m->proposals && !registry_has_no_provisional_writes(n)) {
         m->phase = MERGE_AWAITS_INDEX;
         m->waiter.ops = &ops;
+        provisional_limit_next_merge(registry_get_provisional_writes(n));
         forward_await_read_index(n, &m->waiter, 0);
     }
 }

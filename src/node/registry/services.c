@@ -119,7 +119,9 @@ static void on_registered(struct call *call, enum err e)
 {
     const struct service_request *s = call->rest->service;
     struct http_answer a;
-    if (e != ERR_OK && (e != ERR_CHECK_NOT_FOUND || s->check.ttl_ms)) {
+    /* ERR_INSTANCE_NOT_FOUND means that another service has taken the ID since the first write. */
+    if (e != ERR_OK && e != ERR_INSTANCE_NOT_FOUND &&
+        (e != ERR_CHECK_NOT_FOUND || s->check.ttl_ms)) {
         refuse_write(call, e);
         return;
     }
@@ -137,6 +139,7 @@ static void reset_ttl_check(struct call *call, enum err e)
                                      s->check.ttl_ms ? CATALOG_CHECK_UPDATE : CATALOG_CHECK_REMOVE,
                                  .ns = s->ns,
                                  .agent = s->agent,
+                                 .service = s->name,
                                  .check_id = s->check.id,
                                  .status = CATALOG_PASSING };
     if (e != ERR_OK)
@@ -145,17 +148,23 @@ static void reset_ttl_check(struct call *call, enum err e)
         registry_write(call, &ask, on_registered);
 }
 
-/* Returns the ID of the instance's TTL check. It is "service:ID" by default, but must be looked up
- * because Consul clients can choose their own check IDs. */
-static struct span heartbeat_of(struct call *call)
+static const struct catalog_instance *find_instance_with_ttl(struct call *call)
 {
     const struct service_request *s = call->rest->service;
     const struct catalog *c = registry_catalog(call->node);
     const struct catalog_agent *agent = c ? catalog_find_agent(c, s->ns, s->agent) : NULL;
     const struct catalog_instance *i = agent ? catalog_find_instance(agent, s->id) : NULL;
+    return i && i->ttls ? i : NULL;
+}
+
+/* Returns the ID of the TTL check of instance `i`, which may be NULL. It is "service:ID" by
+ * default, but must be looked up because Consul clients can choose their own check IDs. */
+static struct span heartbeat_of(struct call *call, const struct catalog_instance *i)
+{
+    const struct service_request *s = call->rest->service;
     struct catalog_record r;
     struct buf b;
-    if (i && i->ttls && !i->plain) {
+    if (i && !i->plain) {
         catalog_read_instance_record(i, &call->arena, &r);
         return arena_copy(&call->arena, r.checks[__builtin_ctz(i->ttls)].id);
     }
@@ -192,13 +201,18 @@ static void write_begin(struct call_request *request)
                                  .ns = s->ns,
                                  .agent = s->agent,
                                  .id = s->id,
-                                 .service = s->name,
+                                 .service = s->verb == SERVICE_REGISTER ? SPAN_NONE : s->name,
                                  .record = &s->record,
                                  .on = s->on && s->verb != SERVICE_REGISTER,
                                  .status = s->status,
                                  .text = s->text };
-    if (s->verb == SERVICE_HEARTBEAT)
-        ask.check_id = heartbeat_of(call);
+    if (s->verb == SERVICE_HEARTBEAT) {
+        const struct catalog_instance *i = find_instance_with_ttl(call);
+        /* The instance may just have been registered through another member. */
+        if (!i && !call_read_barrier(request, CALL_AVAILABLE))
+            return;
+        ask.check_id = heartbeat_of(call, i);
+    }
     registry_set_health_check_author(call, s->record.checks, s->record.n_checks);
     if (s->verb == SERVICE_REGISTER)
         registry_read_modify_write(call, &ask, choose_replacement, reset_ttl_check);

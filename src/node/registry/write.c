@@ -1,6 +1,7 @@
 /* Writes to the service registry. A transaction is built from this member's state, with compares
  * that fail if that state was stale. A write that finds no quorum in time is accepted provisionally
  * (partition.h). */
+#include "node/identity/identity.h"
 #include "node/registry/partition.h"
 
 /* The state of one registry write. Allocated in the call's arena. */
@@ -148,7 +149,11 @@ static void add_to_journal(struct registry_work *w)
 {
     static const char *const names[] = { "key" };
     struct node *n = w->call->node;
-    struct provisional_origin origin = { w->request->user, w->accepted_ms, w->stamp };
+    struct provisional_origin origin = { .author = w->request->user,
+                                         .accepted_ms = w->accepted_ms,
+                                         .stamp = w->stamp,
+                                         .extended = n->machine.level >= MACHINE_LEVEL_CALLERS,
+                                         .credential = credential_encode_reference(w->call) };
     /* Record that there was no quorum, because a short partition can heal before this member
      * notices that it has lost its leader. There is one exception: with a working quorum, a write
      * is also provisional if it must queue behind provisional writes of the same instance. */

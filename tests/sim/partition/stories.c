@@ -202,6 +202,20 @@ static void rename_and_deregistration(void)
     EXPECT(port_in(0, 3, "api") == 3);
 }
 
+/* The majority gives two IDs to another service. Later writes that name the old one miss it. */
+static void id_of_another_service(void)
+{
+    enter(0, 1, 1, NO_CHECK), enter(0, 2, 2, NO_CHECK);
+    settle();
+    isolate(2);
+    pass(4 * SECOND);
+    enter_as(0, 1, "api"), enter_as(0, 2, "api");
+    pass(SECOND);
+    leave(2, 1), maintain(2, 2, true);
+    settle();
+    EXPECT(port_in(0, 1, "api") == 1 && port_in(0, 2, "api") == 2);
+}
+
 /* The merge frees the old service, but still needs its name. */
 static void last_instance_renamed(void)
 {
@@ -226,11 +240,11 @@ static void short_partitions(void)
         settle();
         int m = replica_is_leader(member(2)->node) ? 1 : 2;
         isolate(m);
-        enter_as(0, i, "api");
+        enter(0, i, 10 + i, NO_CHECK);
         pass(50 * MS);
         leave(m, i);
         settle();
-        EXPECT(port_at(0, i) == ABSENT && port_in(0, i, "api") == ABSENT);
+        EXPECT(port_at(0, i) == ABSENT);
     }
 }
 
@@ -451,6 +465,7 @@ const struct story stories[] = {
     STORY(all_restart),
     STORY(maintenance_and_registration),
     STORY(rename_and_deregistration),
+    STORY(id_of_another_service),
     STORY(last_instance_renamed),
     STORY(short_partitions),
     STORY(slow_ages),

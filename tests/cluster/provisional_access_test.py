@@ -1,0 +1,312 @@
+"""Registry writes at a member that lags behind or is cut off, while the majority changes the
+caller's access or gives the instance's ID to another service."""
+import json
+import os
+import re
+import subprocess
+import unittest
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import pytest
+
+from lib.cluster import Cluster, free_port
+from lib.node import wait_until
+from lib.web import Answer, curl
+
+pytestmark = pytest.mark.check
+
+SECONDS = 60
+ROOT = "root:secret"
+Write = Callable[[Any, str, str], Answer]  # The arguments are a member, a credential and a name.
+
+
+def send(url: str, credential: str, method: str, body: object) -> Answer:
+    bearer = "authorization: Bearer " + credential
+    login = ("-u", credential) if ":" in credential else ("-H", bearer)
+    return curl(url, *login, "-X", method, "-H", "content-type: application/json",
+                body=None if body is None else json.dumps(body).encode())
+
+
+def rest(m: Any, credential: str, method: str, path: str, body: object = None) -> Answer:
+    return send(f"{m.url}/v1/{path}", credential, method, body)
+
+
+def consul(m: Any, credential: str, path: str, body: object = None) -> Answer:
+    return send(f"http://127.0.0.1:{m.consul}/v1/agent/{path}", credential, "PUT", body)
+
+
+def eureka(m: Any, credential: str, method: str, name: str, more: str = "") -> Answer:
+    return send(f"{m.url}/eureka/apps/{name}/{name}:1{more}", credential, method, None)
+
+
+def register(m: Any, credential: str, name: str, port: int = 1, service: str = "") -> Answer:
+    return rest(m, credential, "POST", "register",
+                dict(service=service or name, id=name + ":1", port=port, ttl_s=3600))
+
+
+def register_in_eureka(m: Any, credential: str, name: str, **more: object) -> Answer:
+    return send(f"{m.url}/eureka/apps/{name}", credential, "POST", dict(instance=dict(
+        instanceId=name + ":1", hostName="host", app=name.upper(), ipAddr="127.0.0.1",
+        dataCenterInfo=dict(name="MyOwn"), leaseInfo=dict(durationInSecs=3600), **more)))
+
+
+def register_in_consul(m: Any, credential: str, name: str) -> Answer:
+    return consul(m, credential, "service/register", dict(
+        Name=name, ID=name + ":1", Port=2, Check=dict(CheckID=name, TTL="1h", Status="passing")))
+
+
+def about(name: str, **more: object) -> dict[str, object]:
+    return dict(instance_id=f"default/{name}/127.0.0.1/{name}:1", **more)
+
+
+def heartbeat(m: Any, credential: str, name: str) -> Answer:
+    return rest(m, credential, "POST", "heartbeat", about(name, status="critical"))
+
+
+def deregister(m: Any, credential: str, name: str) -> Answer:
+    return rest(m, credential, "POST", "deregister", about(name))
+
+
+# Each write changes an instance whose service is NAME and whose ID is NAME:1.
+NAMING_THE_SERVICE: dict[str, Write] = {
+    "rest-deregister": deregister,
+    "rest-status": heartbeat,
+    "rest-maintenance": lambda m, c, n: rest(m, c, "PUT", "maintenance", about(n, on=True)),
+    "eureka-cancel": lambda m, c, n: eureka(m, c, "DELETE", n),
+    "eureka-status": lambda m, c, n: eureka(m, c, "PUT", n, "/status?value=OUT_OF_SERVICE"),
+    "eureka-metadata": lambda m, c, n: eureka(m, c, "PUT", n, "/metadata?a=b"),
+}
+WRITES: dict[str, Write] = {
+    **NAMING_THE_SERVICE,
+    "rest-register": lambda m, c, n: register(m, c, n, 2),
+    "eureka-register": lambda m, c, n: register_in_eureka(m, c, n, status="DOWN"),
+    "consul-register": register_in_consul,
+    "consul-deregister": lambda m, c, n: consul(m, c, f"service/deregister/{n}:1"),
+    "consul-maintenance": lambda m, c, n: consul(m, c, f"service/maintenance/{n}:1?enable=true"),
+    "consul-status": lambda m, c, n: consul(m, c, f"check/fail/service:{n}:1"),
+    "consul-add-check": lambda m, c, n: consul(m, c, "check/register",
+                                               dict(Name=n, ServiceID=n + ":1", TTL="1h")),
+    "consul-remove-check": lambda m, c, n: consul(m, c, f"check/deregister/service:{n}:1"),
+}
+
+
+class ProvisionalAccessTest(unittest.TestCase):
+    maxDiff = None
+
+    def start(self, *args: str) -> None:
+        self.cluster = Cluster(3, "confman", proxied=True)
+        for m in self.cluster.members.values():
+            m.consul, m.vault = free_port(), free_port()
+            m.args += ["--listen-consul", f"127.0.0.1:{m.consul}", "--bcrypt-cost", "4",
+                       "--vault-listen", f"127.0.0.1:{m.vault}",
+                       "--audit-log", m.data + ".audit", *args]
+        self.enterContext(self.cluster)
+        self.members = [self.cluster.leader(), *self.cluster.followers()]
+        self.leader, _, self.follower = self.members
+        for words in "user add root:secret", "user grant-role root root", "auth enable":
+            self.cluster.etcdctl(*words.split())
+        self.set_role("all", "confman/")
+
+    def ok(self, answer: Answer) -> Answer:
+        self.assertLess(answer.status, 300, answer)
+        return answer
+
+    def provisional(self, answer: Answer) -> None:
+        self.assertIn("x-confman-provisional", self.ok(answer).headers)
+
+    def admin(self, method: str, path: str, body: object = None) -> Answer:
+        return self.ok(rest(self.leader, ROOT, method, path, body))
+
+    def set_role(self, role: str, *prefixes: str) -> None:
+        self.admin("PUT", "roles/" + role,
+                   dict(permissions=[dict(right="readwrite", prefix=p) for p in prefixes]))
+
+    def key(self, account: str, role: str = "all", **options: object) -> str:
+        self.admin("PUT", "service-accounts/" + account, dict(roles=[role]))
+        answer = self.admin("POST", f"service-accounts/{account}?action=key", options)
+        return str(answer.json["key"])
+
+    def rotate(self, account: str) -> None:
+        self.admin("POST", f"service-accounts/{account}?action=rotate", dict(grace_s=0))
+
+    def password(self, user: str) -> str:
+        self.admin("PUT", "users/" + user, dict(roles=["all"]))
+        self.admin("POST", f"users/{user}?action=password", dict(password="pw"))
+        return user + ":pw"
+
+    def token(self, user: str) -> str:
+        self.password(user)
+        return str(self.admin("POST", "login", dict(user=user, password="pw")).json["token"])
+
+    def vault(self, credential: str, path: str, **body: object) -> Answer:
+        return self.ok(send(f"http://127.0.0.1:{self.leader.vault}/v1/auth/token/{path}",
+                            credential, "POST", body))
+
+    def vault_token(self, account: str, ttl: str) -> str:
+        return str(self.vault(self.key(account), "create", ttl=ttl).json["auth"]["client_token"])
+
+    def add_instance(self, name: str, credential: str = ROOT) -> None:
+        self.ok(register_in_eureka(self.leader, credential, name) if "eureka" in name
+                else register(self.leader, credential, name))
+
+    def catch_up(self, m: Any) -> None:
+        url = f"http://127.0.0.1:{m.consul}/v1/kv/key?consistent"
+        wait_until(lambda: curl(url, "-u", ROOT).status == 404, SECONDS, "a consistent read")
+
+    def cut_off_follower(self) -> None:
+        self.catch_up(self.follower)
+        self.cluster.separate([self.follower.number], [m.number for m in self.members[:2]])
+
+    def delay_follower(self, milliseconds: int) -> None:
+        """Raises the delay in steps, so that the member never stops hearing from the leader."""
+        for delay in range(100, milliseconds + 1, 100):
+            for other in self.members:
+                self.cluster.proxy.tell("delay", other.number, self.follower.number, delay)
+            if delay % 300 == 0:
+                self.catch_up(self.follower)
+
+    def merge(self) -> None:
+        self.cluster.proxy.tell("heal")
+        wait_until(lambda: not os.path.exists(self.follower.data + "/provisional"), SECONDS,
+                   "the merge")
+        self.catch_up(self.leader)
+
+    def stored(self) -> dict[str, str]:
+        """Returns the registry's keys and values, without the tombstones of instances."""
+        lines = [line for prefix in ("service", "health", "maintenance") for line in
+                 subprocess.check_output(
+                     ["/usr/bin/etcdctl", "get", "--prefix", f"confman/{prefix}/", "--user", ROOT,
+                      "--endpoints", self.leader.endpoint], text=True).splitlines()]
+        return {k: v for k, v in zip(lines[::2], lines[1::2]) if '"gone"' not in v}
+
+    def services(self) -> set[str]:
+        return {key.split("/")[3] for key in self.stored() if key.startswith("confman/service/")}
+
+    def dropped(self) -> int:
+        text = curl(self.follower.url + "/metrics", "-u", ROOT).body.decode()
+        return int(re.findall(r"^confman_service_provisional_dropped_total (\d+)", text, re.M)[0])
+
+    def refused_merges(self) -> set[tuple[str, str]]:
+        with open(self.follower.data + ".audit", encoding="utf-8") as log:
+            records = [json.loads(line) for line in log if line.endswith("\n")]
+        return {(r["user"], r["result"]) for r in records if r["door"] == "merge"}
+
+    def test_every_kind_of_write_is_authorized_again(self) -> None:
+        self.start()
+        keys = {who: self.key(who) for who in ("revoked", "valid")}
+        for kind in WRITES:
+            for who in keys:
+                self.add_instance(f"{who}-{kind}")
+        before = self.stored()
+        self.cut_off_follower()
+        self.rotate("revoked")
+        for kind, write in WRITES.items():
+            for who, key in keys.items():
+                self.provisional(write(self.follower, key, f"{who}-{kind}"))
+        self.follower.kill()  # The credentials must be in the journal file.
+        self.follower.start()
+        self.merge()
+        changed = {key.split("/")[3] for key, _ in before.items() ^ self.stored().items()}
+        self.assertEqual(changed, {"valid-" + kind for kind in WRITES})
+        self.assertGreaterEqual(self.dropped(), len(WRITES))
+        wait_until(self.refused_merges, SECONDS, "the audit records")
+        self.assertEqual(self.refused_merges(), {("service:revoked", "auth_token")})
+
+    def test_revocations_drop_a_write_but_expiry_does_not(self) -> None:
+        self.start("--auth-token-ttl", "10")
+        self.set_role("shrinks", "confman/")
+        credentials = {
+            "password": self.password("password"), "deleted": self.password("deleted"),
+            "logout": self.token("logout"), "disabled": self.key("disabled"),
+            "role": self.key("role", "shrinks"), "vault": self.vault_token("vault", "1h"),
+            "valid-password": self.password("valid"), "valid-token": self.token("idle"),
+            "valid-vault": self.vault_token("lasting", "1h"),
+            "expired-key": self.key("expires", ttl_s=10),
+            "expired-vault": self.vault_token("brief", "10s")}
+        self.cut_off_follower()
+        self.admin("POST", "users/password?action=password", dict(password="new"))
+        self.admin("DELETE", "users/deleted")
+        self.ok(rest(self.leader, credentials["logout"], "POST", "logout"))
+        self.admin("PUT", "service-accounts/disabled", dict(roles=["all"], disabled=True))
+        self.set_role("shrinks", "other/")
+        self.vault(credentials["vault"], "revoke-self")
+        with ThreadPoolExecutor(len(credentials)) as pool:
+            list(pool.map(lambda n: self.provisional(register(self.follower, credentials[n], n)),
+                          credentials))
+        # A refused write must not take an earlier valid one with it.
+        self.provisional(deregister(self.follower, credentials["role"], "valid-password"))
+        last = credentials["expired-vault"]
+        wait_until(lambda: rest(self.leader, last, "GET", "me").status == 401, SECONDS,
+                   "the last credential expires")
+        self.admin("POST", "service-accounts/expires?action=key", {})  # This deletes the old key.
+        self.merge()
+        self.assertEqual(self.services(), {n for n in credentials if "-" in n})
+
+    def test_a_write_does_not_reach_another_service_with_the_same_id(self) -> None:
+        self.start()
+        self.set_role("own", *(f"confman/{k}/default/by-id/" for k in ("service", "health")))
+        key = self.key("own", "own")
+        for name in (*NAMING_THE_SERVICE, "by-id", "renamed"):
+            self.add_instance(name)
+        self.cut_off_follower()
+        for name in (*NAMING_THE_SERVICE, "by-id"):
+            self.ok(register(self.leader, ROOT, name, service="other"))
+        expected = {k: v for k, v in self.stored().items() if "/other/" in k}
+        self.provisional(register(self.follower, ROOT, "renamed", service="new"))
+        self.provisional(rest(self.follower, ROOT, "POST", "deregister",
+                              dict(instance_id="default/new/127.0.0.1/renamed:1")))
+        for name, write in NAMING_THE_SERVICE.items():
+            self.provisional(write(self.follower, ROOT, name))
+        # Consul's API names no service, but this caller has no permission for the new one.
+        self.provisional(consul(self.follower, key, "service/deregister/by-id:1"))
+        self.merge()
+        self.assertEqual(self.stored(), expected)
+
+    def test_a_journal_without_credentials_is_merged_by_its_users_permissions(self) -> None:
+        self.start("--hold-level", "25")
+        self.set_role("shrinks", "confman/")
+        keys = dict(valid=self.key("valid"), role=self.key("role", "shrinks"))
+        self.cut_off_follower()
+        self.set_role("shrinks", "other/")
+        for name, key in keys.items():
+            self.provisional(register(self.follower, key, name))
+        self.follower.kill()
+        with open(self.follower.data + "/provisional", "rb") as journal:
+            self.assertNotIn(keys["valid"].split("_")[2].encode(), journal.read())
+        self.follower.start()
+        self.merge()
+        self.assertEqual(self.services(), {"valid"})
+
+    def test_a_slow_follower_catches_up_before_it_refuses(self) -> None:
+        self.start()
+        renewals: dict[str, Write] = {
+            "rest": heartbeat, "eureka": lambda m, c, n: eureka(m, c, "PUT", n),
+            "consul": WRITES["consul-status"]}
+        keys = {}
+        for name in renewals:
+            self.set_role(name, "other/")
+            keys[name] = self.key(name, name)
+            self.add_instance(name)
+        self.ok(register_in_eureka(self.leader, ROOT, "changed", lastDirtyTimestamp="1"))
+        self.catch_up(self.follower)
+        self.delay_follower(1300)
+
+        def attempt(name: str) -> int:
+            if name in renewals:
+                self.set_role(name, "confman/")
+                return int(renewals[name](self.follower, keys[name], name).status)
+            if name == "own-check-id":
+                self.ok(register_in_consul(self.leader, ROOT, name))
+                return int(heartbeat(self.follower, ROOT, name).status)
+            if name == "changed":
+                self.ok(register_in_eureka(self.leader, ROOT, name, lastDirtyTimestamp="2"))
+                return int(eureka(self.follower, ROOT, "PUT", name, "?lastDirtyTimestamp=2").status)
+            self.add_instance(name, keys["rest"])
+            return int(WRITES[name](self.follower, keys["rest"], name).status)
+
+        statuses = {name: attempt(name) for name in (*renewals, "own-check-id", "changed")}
+        with ThreadPoolExecutor(len(WRITES)) as pool:
+            statuses.update(zip(WRITES, pool.map(attempt, WRITES)))
+        self.assertEqual({name: s for name, s in statuses.items() if s >= 300}, {})
