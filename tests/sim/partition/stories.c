@@ -240,11 +240,11 @@ static void short_partitions(void)
         settle();
         int m = replica_is_leader(member(2)->node) ? 1 : 2;
         isolate(m);
-        enter(0, i, 10 + i, NO_CHECK);
+        enter_as(0, i, "api");
         pass(50 * MS);
-        leave(m, i);
+        enter(m, i, 10 + i, NO_CHECK);
         settle();
-        EXPECT(port_at(0, i) == ABSENT);
+        EXPECT(port_at(0, i) == 10 + i && port_in(0, i, "api") == ABSENT);
     }
 }
 
