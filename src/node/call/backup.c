@@ -6,6 +6,7 @@
  * folder shares a disk with the data directory and space is short, old backups are deleted early.
  * If that is not enough, the new backup is skipped. */
 #include <stdio.h>
+#include "base/check.h"
 #include "io/file/file.h"
 #include "node/call/backup_folder.h"
 #include "node/call/download.h"
@@ -38,6 +39,7 @@ struct backups {
 
 static void submit(struct backups *b, void (*run)(struct job *), void (*done)(struct job *))
 {
+    CHECK(b->busy && !b->barrier);
     b->job = (struct job){ .run = run, .done = done };
     thread_submit(b->worker, &b->job);
 }
@@ -46,6 +48,7 @@ static void finish_attempt(struct backups *b)
 {
     struct node *n = b->node;
     int64_t wait_s = n->params.backup_interval_s;
+    CHECK(b->busy && !b->barrier);
     b->busy = false;
     b->failed = b->err != ERR_OK;
     b->skipped = b->err == ERR_DISK_FULL;
@@ -130,6 +133,7 @@ static bool begin_when_current(struct node *n)
     struct backups *b = n->state.serve->backups;
     if (!b || !b->barrier || n->state.stopping)
         return false;
+    CHECK(b->busy);
     if (!replica_is_leader(n)) {
         b->barrier = 0;
         b->busy = false;
@@ -150,6 +154,7 @@ static void trim_run(struct job *job)
 static void trim_done(struct job *job)
 {
     struct backups *b = (struct backups *)job;
+    CHECK(b->busy);
     log_deletions(b);
     b->busy = false;
 }

@@ -48,8 +48,10 @@ static void free_evaluation(struct evaluation *e)
 {
     struct node *n = e->node;
     size_t i = 0;
-    while (n->state.serve->evaluations.items[i] != e)
+    CHECK(!e->callers.n);
+    while (i < n->state.serve->evaluations.n && n->state.serve->evaluations.items[i] != e)
         i++;
+    CHECK(i < n->state.serve->evaluations.n);
     n->state.serve->evaluations.n--;
     for (; i < n->state.serve->evaluations.n; i++)
         n->state.serve->evaluations.items[i] = n->state.serve->evaluations.items[i + 1];
@@ -100,8 +102,9 @@ static void remove_caller(struct evaluation *e, struct call *call)
 {
     size_t i = 0;
     call_pop_work_item(call, call->work);
-    while (e->callers.items[i] != call)
+    while (i < e->callers.n && e->callers.items[i] != call)
         i++;
+    CHECK(i < e->callers.n);
     e->callers.n--;
     for (; i < e->callers.n; i++)
         e->callers.items[i] = e->callers.items[i + 1];
@@ -223,6 +226,7 @@ static void answer_flagd(struct call *call, const struct evaluation *e)
 /* Answers the first waiting caller, and frees the evaluation after the last. */
 static void answer_next(struct evaluation *e)
 {
+    CHECK(e->callers.n > 0);
     struct call *call = e->callers.items[0];
     struct http_answer a;
     remove_caller(e, call);

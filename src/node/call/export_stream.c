@@ -16,9 +16,11 @@ struct export_stream {
 static void close_export(struct export_stream *x)
 {
     struct serve *s = x->call->node->state.serve;
+    size_t before = s->exports.n;
     for (size_t i = 0; i < s->exports.n; i++)
         if (s->exports.items[i] == x)
             s->exports.items[i] = s->exports.items[--s->exports.n];
+    CHECK(s->exports.n + 1 == before);
     rest_export_close(x->text);
     buf_close(&x->file);
 }
@@ -145,6 +147,7 @@ static void on_encoded(struct call *call, void *context, const struct encoded *r
 {
     struct export_stream *x = context;
     CHECK(call == x->call && result->err == ERR_OK);
+    CHECK(x->encoding);
     x->encoding = false;
     rest_export_add_encoded(x->text, result->body);
 }

@@ -29,6 +29,7 @@ struct long_range {
 static void close_parts(struct long_range *x)
 {
     struct node *n = x->call->node;
+    CHECK(!x->parts || n->state.serve->readings_open > 0);
     for (size_t i = 0; i < x->n_parts; i++)
         if (x->parts[i].work)
             kv_range_cursor_close(x->parts[i].work);
@@ -43,8 +44,9 @@ static void on_call_ended(struct call *call)
     struct long_range *x = (struct long_range *)call->work;
     struct node *n = call->node;
     size_t i = 0;
-    while (n->state.serve->readings.items[i] != x)
+    while (i < n->state.serve->readings.n && n->state.serve->readings.items[i] != x)
         i++;
+    CHECK(i < n->state.serve->readings.n);
     n->state.serve->readings.n--;
     for (; i < n->state.serve->readings.n; i++)
         n->state.serve->readings.items[i] = n->state.serve->readings.items[i + 1];
@@ -127,6 +129,7 @@ static enum err open_parts(struct long_range *x, const struct request *r)
         return e;
     if (!count)
         return ERR_OK;
+    CHECK(!x->parts);
     x->parts = mem_zero(&n->alloc, count * sizeof(*x->parts));
     x->n_parts = count;
     x->revision = kv_revision(n->machine.kv);
@@ -177,6 +180,7 @@ static bool measure(struct long_range *x, struct range_part *p, enum err *e)
 /* Runs one scan step. Returns true if the scan is not finished. */
 static bool scan_step(struct long_range *x, enum err *e)
 {
+    CHECK(!x->found && x->at < x->n_parts);
     struct range_part *p = &x->parts[x->at];
     bool more = kv_range_cursor_step(p->work, READING_STEP_KEYS);
     /* Do not measure yet. Which pairs are within the range's limit is known only after sorting. */
@@ -245,6 +249,7 @@ static void begin_message(struct long_range *x)
         p->tail = move_to_arena(x, &b);
         size += p->head.len + p->size + p->tail.len;
     }
+    CHECK(!x->told);
     x->told = true;
     n->metrics.methods[call->method->number].sent++;
     if (!call_gateway(call)) {
@@ -294,6 +299,7 @@ static void put_pairs(struct long_range *x, struct range_part *p, const struct k
 /* Sends the next piece of the response. The last piece ends the call. */
 static void send_next_piece(struct long_range *x)
 {
+    CHECK(x->told && x->at < x->n_parts);
     struct range_part *p = &x->parts[x->at];
     const struct kv_range_result *r = kv_range_cursor_result(p->work);
     if (!p->made)

@@ -1,10 +1,12 @@
 /* The queues of conflicting writes (see retry_queue.h). */
 #include "node/call/retry_queue.h"
+#include "base/check.h"
 #include "node/call/pipeline.h"
 
 bool retry_queue_enqueue_and_check_if_first(struct map *queues, struct call_request *request)
 {
     struct call_request *first = map_get(queues, request->queue);
+    CHECK(first || !request->queue_next);
     if (request->queue_next)
         return first == request;
     if (!first) {
@@ -12,6 +14,7 @@ bool retry_queue_enqueue_and_check_if_first(struct map *queues, struct call_requ
         map_set(queues, request->queue, request);
         return true;
     }
+    CHECK(first->queue_before->queue_next == first);
     request->queue_next = first;
     request->queue_before = first->queue_before;
     request->queue_before->queue_next = request;
@@ -25,6 +28,7 @@ struct call_request *retry_queue_remove_and_get_new_head(struct map *queues,
     struct call_request *next = request->queue_next;
     if (!next)
         return NULL;
+    CHECK(next->queue_before == request && request->queue_before->queue_next == request);
     next->queue_before = request->queue_before;
     request->queue_before->queue_next = next;
     request->queue_next = request->queue_before = NULL;

@@ -5,6 +5,7 @@
 
 void call_push_work_item(struct call *call, struct work *w, const struct work_ops *ops)
 {
+    CHECK(w != call->work && w != &call->handler);
     *w = (struct work){ .ops = ops, .below = call->work };
     call->work = w;
     if (ops->endless)
@@ -14,6 +15,7 @@ void call_push_work_item(struct call *call, struct work *w, const struct work_op
 void call_pop_work_item(struct call *call, struct work *w)
 {
     struct work **at = &call->work;
+    CHECK(w != &call->handler);
     while (*at != w) {
         CHECK(*at != &call->handler);
         at = &(*at)->below;
