@@ -113,6 +113,7 @@ static void apply_command(struct node *n, const struct raft_entry *e, struct pro
         loop_die();
     }
     if (machine_is_bulk_delete_running(&n->machine)) {
+        CHECK(!n->state.replica->long_done && !n->state.replica->long_proposal.waiter);
         n->state.replica->long_proposal = p;
         arena_reset(&n->apply);
         return;

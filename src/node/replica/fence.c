@@ -1,11 +1,13 @@
 /* Implements read barriers (called fences in this file), which many waiters share. A barrier has
  * passed once this member has applied everything that was committed before it was requested.
  * Barriers are numbered, and one read index request is in flight at a time. */
+#include "base/check.h"
 #include "node/replica/replica_int.h"
 
 static void on_read_index(struct waiter *t, enum err e)
 {
     struct fences *f = (struct fences *)t;
+    CHECK(f->passed < f->asked);
     if (e == ERR_OK)
         f->passed = f->asked;
     else if (f->wanted <= f->asked)

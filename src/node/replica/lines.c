@@ -5,6 +5,7 @@
 
 void region_conn_set_callbacks(struct node *n, const struct region_conn_callbacks *events)
 {
+    CHECK(!events || !n->state.replica->lines);
     n->state.replica->lines = events;
 }
 

@@ -47,6 +47,7 @@ struct reconfigure {
 void membership_builder_add(struct membership_builder *builder, uint64_t id, unsigned votes,
                             const struct peer_info *info)
 {
+    CHECK(builder->n < RAFT_MEMBERS_MAX);
     votes &= RAFT_VOTER | RAFT_INVITED;
     builder->members[builder->n] = (struct raft_member){ .id = id, .votes = votes };
     peer_info_encode(info, &builder->infos);
@@ -446,6 +447,7 @@ static void record_result(struct node *n, struct reconfigure *x, enum err e)
 
 static void on_result(struct reconfigure *x, enum err e)
 {
+    CHECK(x->step == STEP_SENT || x->step == STEP_READ_INDEX);
     x->looked = x->step == STEP_READ_INDEX && e == ERR_OK;
     if (x->looked)
         x->step = STEP_WAITING;
@@ -481,6 +483,7 @@ static const struct waiter_ops waiter_ops = { .replied = on_reply, .read = on_re
 struct reconfigure *reconfigure_begin(struct node *n, const struct request *r,
                                       reconfigure_done *done, void *context)
 {
+    CHECK(done); /* A request without a callback counts as cancelled. */
     struct reconfigure *x = mem_zero(&n->alloc, sizeof(*x));
     *x = (struct reconfigure){ .waiter = { .ops = &waiter_ops },
                                .node = n,
@@ -498,6 +501,7 @@ struct reconfigure *reconfigure_begin(struct node *n, const struct request *r,
 
 void reconfigure_cancel_callback(struct reconfigure *change)
 {
+    CHECK(change->done);
     change->done = NULL;
 }
 
@@ -541,6 +545,7 @@ static void finish_request(struct reconfigure *x)
 
 static void attempt(struct node *n, struct reconfigure *x)
 {
+    CHECK(x->waiter.waiting == 0);
     bool moves = x->request.type == REQUEST_MOVE_LEADER;
     enum err e = moves ? move_leader(n, x->request.member.id) : try_change(n, x);
     if (e == ERR_OK) {

@@ -93,6 +93,7 @@ struct worker *replica_checkpoint_thread(const struct node *n)
 
 void replica_set_region_hooks(struct node *n, const struct replica_region_hooks *hooks)
 {
+    CHECK(!hooks || !n->state.replica->regions);
     n->state.replica->regions = hooks;
 }
 

@@ -1,4 +1,5 @@
 /* Gives members turns for their contended writes; write_turn.h describes the protocol. */
+#include "base/check.h"
 #include "node/replica/replica_int.h"
 #include "node/replica/peers.h"
 
@@ -59,6 +60,7 @@ static void release_write(struct node *n, struct held_write *w)
     enum err e = w->proposal.refused;
     if (e == ERR_OK)
         e = proposer_add_released(n, buf_all(&w->command), w->proposal);
+    CHECK(n->state.replica->turns.held_bytes >= w->command.len);
     n->state.replica->turns.held_bytes -= w->command.len;
     buf_close(&w->command);
     if (e != ERR_OK)
@@ -136,6 +138,7 @@ static void begin_next_turn(struct node *n)
 {
     struct write_turns *t = &n->state.replica->turns;
     int64_t now_ms = loop_now_ms(n->loop), wake_ms = now_ms + WRITE_TURN_MS;
+    CHECK(!t->member && !t->index);
     for (size_t i = 0; i < t->held.n; i++) {
         uint64_t member = origin_of(n, &t->held.items[i].proposal);
         int64_t until_ms = backoff_end_ms(t, member);
