@@ -197,6 +197,7 @@ static enum progress step_begun(struct region_sync *y, struct comparison *c)
     if (!fork_check_compare_chain_hashes_step(y, &c->verification))
         return WAITING;
     y->status.unverified += c->verification.unverified.n > 0;
+    CHECK(!c->pin);
     c->pin = region_snapshot_open(*y->state, c->group);
     c->jumps = (*y->state)->jumps;
     c->phase = SAVING_STRAYS;

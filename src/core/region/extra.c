@@ -54,6 +54,8 @@ void non_kv_items_open(struct region_state *s)
 static void unlink_extra(struct region_state *s, struct non_kv_item *x)
 {
     struct group *g = &s->groups[x->list];
+    CHECK((x->prev ? x->prev->next : g->first) == x);
+    CHECK((x->next ? x->next->prev : g->last) == x);
     *(x->prev ? &x->prev->next : &g->first) = x->next;
     *(x->next ? &x->next->prev : &g->last) = x->prev;
 }
@@ -116,6 +118,9 @@ void non_kv_item_remove(struct region_state *s, struct non_kv_item *item)
 {
     if (!item)
         return;
+    CHECK(!item->until);
+    CHECK(item->value_len || s->tombstones > 0);
+    CHECK(!item->held || s->held > 0);
     tree_remove(tree_of(s, item),
                 &(struct extra_name){ item->space, span_of(item->bytes, item->key_len) });
     s->tombstones -= !item->value_len;
@@ -183,6 +188,7 @@ static bool has_removed_region(const struct region_table *t)
 
 static void count_as_held(struct region_state *s, struct non_kv_item *x)
 {
+    CHECK(!x->value_len && !x->until);
     s->held += !x->held;
     x->held = true;
 }

@@ -30,11 +30,13 @@ void region_snapshot_close(struct region_snapshot *snapshot)
     if (!snapshot)
         return;
     struct region_state *s = snapshot->state;
+    size_t before = s ? s->pins.n : 0;
     for (size_t i = 0; s && i < s->pins.n; i++)
         if (s->pins.items[i] == snapshot) {
             s->pins.items[i] = s->pins.items[--s->pins.n];
             kv_unpin_revision(s->kv);
         }
+    CHECK(!s || s->pins.n + 1 == before);
     buf_close(&snapshot->at);
     mem_free(snapshot->alloc, snapshot, sizeof(*snapshot));
 }

@@ -291,6 +291,7 @@ static bool may_run_early(const struct region_quorum *q, int64_t now_ms)
 
 static enum region_quorum_step begin_run(struct region_quorum *q, bool early)
 {
+    CHECK(!q->has_run && (q->phase == BEGINS || q->phase == CATCHES_UP));
     q->phase = RUNS;
     q->early = early;
     q->has_run = true;
@@ -328,6 +329,7 @@ static void begin_confirm_round(struct region_quorum *q, int64_t now_ms)
 {
     const struct region_state *s = *q->y->state;
     struct buf heads;
+    CHECK(q->has_run && (q->phase == RUNS || q->phase == CATCHES_UP));
     buf_open(&heads, q->y->alloc);
     if (!write_single_key_head(q, &heads))
         write_own_heads(s, q->group, &heads);

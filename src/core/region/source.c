@@ -107,6 +107,7 @@ static bool handle_open(struct anti_entropy_server *x, struct decoder *in)
     if (in->bad || !peer_may_read(x, group) ||
         !(sync_can_serve_catch_up(s, group) || (trusted && !s->table->renewing)))
         return false;
+    CHECK(!x->pin);
     x->pin = region_snapshot_open(s, group);
     x->opened_ms = x->asked_ms;
     arena_open(&x->arena, s->alloc);

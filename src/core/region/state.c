@@ -282,6 +282,7 @@ bool region_has_partial_anti_entropy_data(const struct region_state *s, uint32_t
 void region_vector_copy(struct region_vector *to, struct alloc *alloc,
                         const struct region_vector *from)
 {
+    CHECK(to != from);
     to->n = 0;
     for (size_t i = 0; i < from->n; i++)
         region_vector_set(to, alloc, from->items[i].origin, from->items[i].number);
@@ -305,6 +306,7 @@ void region_expire_request_ids(struct region_state *s, int64_t before_ms)
 {
     struct request_memo *m;
     while ((m = s->memo_first) && (m->at_ms <= before_ms || s->memos.n > REGION_REQUESTS_MAX)) {
+        CHECK(map_get(&s->memos, memo_key(m->id)) == m);
         s->memo_first = m->next;
         map_remove(&s->memos, memo_key(m->id));
         mem_free(s->alloc, m, sizeof(*m));
@@ -320,6 +322,7 @@ void region_record_request_id(struct region_state *s, struct span id, int64_t re
     memcpy(m->id, id.data, id.len);
     m->revision = revision;
     m->at_ms = at_ms;
+    CHECK(!s->memo_first || !s->memo_last->next);
     *(s->memo_first ? &s->memo_last->next : &s->memo_first) = m;
     s->memo_last = m;
     map_set(&s->memos, memo_key(m->id), m);

@@ -30,9 +30,11 @@ void region_channel_remove(struct region *r, struct channel *c)
     if (c->line)
         region_conn_close(c->line);
     buf_close(&c->word);
+    size_t before = r->channels.n;
     for (size_t i = 0; i < r->channels.n; i++)
         if (r->channels.items[i] == c)
             r->channels.items[i] = r->channels.items[--r->channels.n];
+    CHECK(r->channels.n + 1 == before);
     if (!c->remote)
         mem_free(&r->n->alloc, c, sizeof(*c));
 }
@@ -100,6 +102,7 @@ bool region_channel_is_trusted(const struct region *r, const struct channel *c)
 
 static void channel_up(struct region *r, struct channel *c)
 {
+    CHECK(!c->up);
     region_conn_finish_handshake(c->line);
     c->up = true;
     c->id = ++r->last_id;

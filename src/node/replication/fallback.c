@@ -66,6 +66,7 @@ static void send_heartbeat(struct region *r, struct fallback *b)
 
 void fallback_conn_on_frame(struct region *r, struct channel *c, const struct feed_frame *f)
 {
+    CHECK(c->is_fallback);
     struct fallback *b = (struct fallback *)c;
     c->heard_ms = region_now_ms(r);
     if (!c->up && (f->type != FEED_WELCOME || f->welcome.version < FEED_VERSION_MIN ||
@@ -88,6 +89,7 @@ void fallback_conn_on_frame(struct region *r, struct channel *c, const struct fe
 
 void fallback_conn_on_disconnect(struct region *r, struct channel *c)
 {
+    CHECK(c->is_fallback);
     c->up = c->current = ((struct fallback *)c)->connecting = false;
     forwarded_requests_on_disconnect(r, c);
 }

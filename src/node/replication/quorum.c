@@ -56,6 +56,7 @@ region_quorum_request_open(struct node *n, uint32_t group,
 
 void region_quorum_request_on_executed(struct node *n, struct region_quorum_request *q)
 {
+    CHECK(q->next); /* The request is still open. */
     region_quorum_on_request_executed(q->quorum, !transfer_is_loading_snapshot(n),
                                       region_now_ms(n->state.region));
     region_schedule_replication_timer(n->state.region, 0);
@@ -63,6 +64,7 @@ void region_quorum_request_on_executed(struct node *n, struct region_quorum_requ
 
 void region_quorum_request_close(struct node *n, struct region_quorum_request *q)
 {
+    CHECK(q->next);
     q->next = NULL;
     region_schedule_replication_timer(n->state.region, 0);
 }

@@ -377,6 +377,7 @@ static bool propose_next(struct region *r, struct stream_receiver *in)
     r->intakes.logged_bytes += c.bytes.len;
     if (replica_is_out_of_space(r->n))
         r->intakes.reserve_used_bytes += c.bytes.len + RECORD_OVERHEAD_BYTES;
+    CHECK(in->logged < in->received);
     in->head = in->queue.len - rest.len;
     in->logged++;
     return true;
@@ -391,6 +392,7 @@ static bool log_has_room(const struct region *r)
 
 static void give_credit(struct region *r, struct stream_receiver *in)
 {
+    CHECK(in->head <= in->queue.len);
     if (in->head > in->queue.len / 2) {
         buf_consume(&in->queue, in->head);
         in->head = 0;

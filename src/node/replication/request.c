@@ -47,7 +47,7 @@ void region_forward_cancel(struct node *n, struct region_forwarded_request *f)
 {
     struct region *r = n->state.region;
     size_t at = index_of(r, f->id);
-    CHECK(at < r->forwardings.n);
+    CHECK(at < r->forwardings.n && r->forwardings.items[at] == f);
     memmove(r->forwardings.items + at, r->forwardings.items + at + 1,
             (--r->forwardings.n - at) * sizeof(struct region_forwarded_request *));
     mem_wipe(f->frame.data, f->frame.len); /* the request may contain a secret */
@@ -133,6 +133,7 @@ static void send_through(struct region *r, struct region_forwarded_request *f, s
     if (relayed)
         feed_encode_frame(&(struct feed_frame){ FEED_RELAY, .relay = relay }, &wrapped);
     struct span bytes = buf_all(relayed ? &wrapped : &f->frame);
+    CHECK(!f->channel && c->up);
     f->channel = c->id;
     r->n->metrics.region_requests_sent++;
     r->n->metrics.region_sent_bytes += bytes.len;
@@ -229,6 +230,8 @@ static struct region_forwarded_request *begin(struct region *r, struct span regi
     snprintf(f->region, sizeof(f->region), "%.*s", SPAN_ARG(region));
     buf_open(&f->frame, &r->n->alloc);
     buf_open(&f->declined, &r->n->alloc);
+    /* The list must stay sorted by id for index_of. */
+    CHECK(!r->forwardings.n || r->forwardings.items[r->forwardings.n - 1]->id < f->id);
     VEC_PUSH(&r->forwardings, &r->n->alloc, f);
     if (!fits_in_frame(q) || r->forwardings.n > FORWARDINGS_MAX) {
         f->failed = fits_in_frame(q) ? ERR_TOO_MANY_REQUESTS : ERR_REQUEST_TOO_LARGE;

@@ -181,6 +181,7 @@ static void cut_index(struct spool *s, uint64_t last)
 {
     struct block *b;
     while ((b = newest(s)) != NULL && b->first > last) {
+        CHECK(s->bytes >= b->size);
         s->bytes -= b->size;
         buf_close(&b->entries);
         s->blocks.n--;
@@ -220,6 +221,8 @@ static void job_done(struct job *job)
     struct spool *s = j->spool;
     struct spool_dir *d = s->dir;
     struct block *b = block_with(s, j->first);
+    CHECK(d->jobs > 0);
+    CHECK(j->kind != JOB_WRITE || d->backlog_bytes >= j->bytes.len);
     d->jobs--;
     if (j->kind == JOB_WRITE)
         d->backlog_bytes -= j->bytes.len;
@@ -251,6 +254,7 @@ static struct spool_job *job_for(struct spool *s, enum job_kind kind, const stru
 
 static void store(struct spool *s, struct block *b)
 {
+    CHECK(b->state == BLOCK_OPEN);
     if (s->offset >= SPOOL_SEGMENT_BYTES)
         next_segment(s);
     b->segment = s->segment;
@@ -309,6 +313,7 @@ void spool_close(struct spool *s)
 {
     CHECK(s->dir->jobs == 0);
     cut_index(s, 0);
+    CHECK(s->bytes == 0);
     segment_close(&s->writing);
     segment_close(&s->reading);
     VEC_CLOSE(&s->blocks, s->dir->alloc);
@@ -400,6 +405,7 @@ void spool_drop_oldest_block(struct spool *s)
 {
     CHECK(s->head < s->blocks.n);
     struct block *b = &s->blocks.items[s->head++];
+    CHECK(s->bytes >= b->size);
     s->bytes -= b->size;
     buf_close(&b->entries);
     if (s->head * 2 >= s->blocks.n) {
@@ -414,6 +420,7 @@ void spool_drop_oldest_block(struct spool *s)
 
 static struct spool_job *read_job(struct spool *s, struct block *b)
 {
+    CHECK(b->state == BLOCK_STORED || b->state == BLOCK_LOADING);
     struct spool_job *j = job_for(s, JOB_READ, b);
     buf_room(&j->bytes, b->size);
     j->bytes.len = b->size;
