@@ -222,6 +222,7 @@ void catalog_add_service_list_hash_updates(struct catalog *c, struct txn *out)
     struct tree_path path;
     for (; c->stale.n; c->stale.n--) {
         struct catalog_service *s = c->stale.items[c->stale.n - 1];
+        CHECK(s->stale);
         uint64_t now = service_hash(c, s);
         s->ns->listed += now - s->listed;
         s->listed = now;

@@ -53,6 +53,7 @@ static void schedule(struct catalog *c, struct catalog_check_timer *t, int64_t d
 {
     struct catalog_heap *h = &c->dues[t->active];
     int64_t before = t->place ? t->due_ms : INT64_MAX;
+    CHECK(!t->place || (t->place <= h->v.n && h->v.items[t->place - 1] == t));
     t->due_ms = due_ms;
     if (!t->place) {
         VEC_PUSH(&h->v, c->alloc, t);
@@ -70,6 +71,7 @@ void catalog_timer_cancel(struct catalog *c, struct catalog_check_timer *t)
     if (!t->place)
         return;
     size_t at = t->place - 1;
+    CHECK(at < h->v.n && h->v.items[at] == t);
     struct catalog_check_timer *last = h->v.items[--h->v.n];
     t->place = 0;
     if (last == t)
@@ -101,6 +103,7 @@ static int64_t phase_ago(const struct catalog *c, const struct catalog_check_tim
 
 void catalog_schedule_probe(struct catalog *c, struct catalog_check_timer *t)
 {
+    CHECK(t->active);
     t->soon = false;
     schedule(c, t, c->now_ms + t->ttl_ms - phase_ago(c, t));
 }
@@ -120,6 +123,7 @@ void catalog_retry_probe(struct catalog *c, struct catalog_check_timer *t)
 /* Schedules an early probe, with jitter so that checks that start together do not run at once. */
 static void probe_soon(struct catalog *c, struct catalog_check_timer *t)
 {
+    CHECK(t->active);
     schedule(c, t, c->now_ms + jitter_ms(t, t->ttl_ms < SPREAD_MS ? t->ttl_ms : SPREAD_MS));
 }
 
@@ -239,6 +243,7 @@ void catalog_set_check_timers(struct catalog *c, struct catalog_instance *i,
                               const struct catalog_record *r, bool just_written)
 {
     struct catalog_check_timer *first = NULL;
+    CHECK(r->n_checks <= CATALOG_CHECKS_MAX);
     for (size_t k = r->n_checks; k-- > 0;) {
         const struct catalog_check *check = &r->checks[k];
         bool active = check->target.len && check->interval_ms > 0;

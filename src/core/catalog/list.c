@@ -136,6 +136,7 @@ void catalog_list_add(struct catalog_list *l, struct alloc *alloc, struct catalo
                       catalog_order *order)
 {
     uint32_t at = lower_bound(l, i, order);
+    CHECK(at == l->n || l->items[at] != i);
     /* To make room, shift the shorter side of the list. Lists of fewer than four items always shift
      * the back, because they have no free slots at the front. */
     bool shift_front = l->n >= 4 && at < l->n / 2;
@@ -251,6 +252,7 @@ void catalog_tags_release(struct catalog *c, const struct catalog_tags *tags)
     while (*at != tags)
         at = &(*at)->next;
     struct catalog_tags *t = *at;
+    CHECK(t->refs > 0);
     if (--t->refs)
         return;
     *at = t->next;

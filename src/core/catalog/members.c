@@ -1,4 +1,5 @@
 /* Presents cluster members as nodes, each with a built-in instance that has no key. */
+#include "base/check.h"
 #include "core/catalog/catalog_int.h"
 
 static bool members_unchanged(const struct catalog *c, const struct catalog_member *members,
@@ -83,6 +84,7 @@ void catalog_set_members(struct catalog *c, const struct catalog_member *members
         if (!a)
             continue;
         struct catalog_instance *instance = instance_of(c, a);
+        CHECK(a->member == &c->members[i].member);
         a->member = NULL;
         if (!instance->record)
             catalog_instance_remove(c, instance);

@@ -58,6 +58,7 @@ static void close_floors(struct catalog *c)
 void catalog_overlay_close(struct catalog *c)
 {
     CHECK(!c->overlay.shadows.root && !c->overlay.retired.n);
+    CHECK(!c->overlay.marks.n);
     map_close(&c->overlay.marks);
     close_floors(c);
     VEC_CLOSE(&c->overlay.retired, c->alloc);
@@ -152,6 +153,7 @@ static void mark(struct catalog *c, struct span key, int more)
         struct mark *m = map_get(&c->overlay.marks, keys[i]);
         if (!m)
             map_set(&c->overlay.marks, keys[i], m = mem_zero(c->alloc, sizeof(*m)));
+        CHECK(more > 0 || m->shadows > 0);
         m->shadows += (size_t)more;
         m->index = more >= 0 ? c->overlay.index : m->index + 1;
         m->revision = more >= 0 ? newest : m->revision;
@@ -329,7 +331,8 @@ void catalog_overlay_remove(struct catalog *c, const struct kv *kv,
         struct catalog_overlay_entry *s = *list;
         struct span key = kv_key(s->version);
         *list = s->next;
-        tree_remove(&c->overlay.shadows, &key);
+        const struct tree_node *removed = tree_remove(&c->overlay.shadows, &key);
+        CHECK(removed == &s->node);
         mark(c, key, -1);
         VEC_PUSH(&c->overlay.retired, c->alloc, s->version);
         mem_free(c->alloc, s, sizeof(*s));

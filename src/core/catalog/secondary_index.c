@@ -1,6 +1,7 @@
 /* Secondary indexes: checks by agent and check ID, and instances by address. The common cases need
  * no index entry. A check with the ID "service:ID" is found through the instance ID in it, and an
  * instance with its agent's address is found through that agent. */
+#include "base/check.h"
 #include "core/catalog/catalog_int.h"
 #include "base/hash.h"
 
@@ -47,6 +48,7 @@ static struct catalog_named *index_add(struct catalog *c, uint64_t hash, struct 
 {
     struct catalog_named *n = mem_alloc(c->alloc, sizeof(*n));
     *n = (struct catalog_named){ .instance = i, .next = map_get(&c->named, hash), .hash = hash };
+    CHECK(!n->next || !n->next->previous);
     if (n->next)
         n->next->previous = n;
     map_set(&c->named, hash, n);
@@ -69,6 +71,7 @@ static void remove_entry(struct catalog *c, struct catalog_named *n)
 {
     if (!n)
         return;
+    CHECK((n->previous ? n->previous->next : map_get(&c->named, n->hash)) == n);
     if (n->next)
         n->next->previous = n->previous;
     if (n->previous)

@@ -30,6 +30,7 @@ static void close_probe(struct probe *p)
     struct node *n = p->node;
     struct health_checks *d = n->state.health;
     CHECK(d->n_probes > 0 && (p->prev || d->probes == p));
+    CHECK((!p->prev || p->prev->next == p) && (!p->next || p->next->prev == p));
     disconnect(p);
     if (p->script)
         probe_kill_script(p);
@@ -195,6 +196,7 @@ static void dial(struct probe *p)
     struct span host = p->check->server_name.len ? p->check->server_name : p->target.host;
     struct dial_options o = { .address = &p->address, .datagram = p->target.kind == PROBE_UDP };
     bool refused = false;
+    CHECK(!p->dial && !p->talk);
     if (p->target.tls) {
         host = host.len ? host : SPAN("localhost");
         o.tls = tls_of(p);
@@ -341,6 +343,7 @@ bool probe_begin(struct node *n, const struct catalog_instance *i, size_t check_
         return false;
     struct catalog_record r;
     catalog_read_instance_record(i, &n->turn, &r);
+    CHECK(check_index < r.n_checks);
     uint64_t hash = hash_bytes(r.checks[check_index].id, hash_bytes(kv_key(i->record), 0));
     struct probe *running = look ? NULL : map_get(&d->probes_by_check, hash);
     if (running && follow_registration(running) && running->found.at == check_index)

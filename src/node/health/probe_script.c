@@ -3,6 +3,7 @@
  * critical. */
 #include <stdio.h>
 #include <sys/stat.h>
+#include "base/check.h"
 #include "io/process/process.h"
 #include "io/tcp/tcp.h"
 #include "node/health/probe_int.h"
@@ -72,6 +73,7 @@ static void on_ended(void *context, int fd, int events)
     struct script *s = p->script;
     (void)fd, (void)events;
     read_output(p);
+    CHECK(s->id != 0);
     int status = process_script_kill_and_wait(s->id);
     s->id = 0;
     while (s->says.len && s->says.data[s->says.len - 1] == '\n')
@@ -107,6 +109,7 @@ const char *probe_start_script(struct probe *p, const struct catalog_instance *i
         return why;
     }
     buf_open(&s->says, &n->alloc);
+    CHECK(!p->script);
     p->script = s;
     loop_watch_patient(n->loop, s->output, LOOP_READ, on_output, p);
     loop_watch_patient(n->loop, s->ended, LOOP_READ, on_ended, p);

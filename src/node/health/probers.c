@@ -64,6 +64,7 @@ static bool is_assigned_here(struct node *n, const struct catalog_check_timer *t
 
 static void run_check(struct node *n, struct catalog_check_timer *t)
 {
+    CHECK(t->active);
     struct catalog *c = n->state.health->catalog;
     int64_t now = registry_health_check_clock_ms(n);
     bool ours =

@@ -114,6 +114,7 @@ static void request_ages(struct node *n, uint64_t id)
     struct heartbeat_member *m = member_of(h, id);
     struct peer_frame f = { .type = PEER_AGES };
     f.ages.id = h->term;
+    CHECK(h->phase != HEARTBEAT_IDLE);
     m->asked = h->term;
     m->answered = !supports_heartbeats(n, id) || !peers_send(n, id, &f);
 }
@@ -215,6 +216,7 @@ static enum err propose_expiry(struct node *n, const struct catalog_check_timer 
     struct buf output;
     struct txn txn;
     catalog_read_instance_record(i, &n->turn, &r);
+    CHECK(!t->active && t->at < r.n_checks);
     const struct catalog_check *c = &r.checks[t->at];
     buf_open(&output, &n->alloc);
     buf_text(&output, "TTL expired");
@@ -266,6 +268,7 @@ static enum err postpone_expiry(struct node *n, const struct catalog_instance *i
     struct txn txn;
     struct catalog_write_context x = health_make_catalog_write_context(n, i->agent);
     catalog_read_instance_record(i, &n->turn, &r);
+    CHECK(!t->active && t->at < r.n_checks);
     struct catalog_probe_result found = { .check = r.checks[t->at].id,
                                           .status = CATALOG_CRITICAL,
                                           .second = n->header.member_id };

@@ -4,6 +4,7 @@
  * an acknowledged batch. After a merge, the file is rewritten with the unmerged entries, or removed
  * if there are none. */
 #include <stdio.h>
+#include "base/check.h"
 #include "base/crc.h"
 #include "io/file/file.h"
 #include "node/registry/partition.h"
@@ -131,6 +132,7 @@ static void run(struct job *job)
 
 static void link_wait(struct journal_wait **list, struct journal_wait *w)
 {
+    CHECK(!w->back);
     w->next = *list;
     w->back = list;
     if (w->next)
@@ -142,6 +144,7 @@ void registry_journal_cancel_wait(struct journal_wait *w)
 {
     if (!w->back)
         return;
+    CHECK(*w->back == w);
     *w->back = w->next;
     if (w->next)
         w->next->back = w->back;
@@ -152,6 +155,7 @@ static void done(struct job *job)
 {
     struct registry_journal *j = (struct registry_journal *)job;
     struct journal_wait *due = NULL;
+    CHECK(j->busy);
     for (struct journal_wait *w = j->waits, *next; w; w = next) {
         next = w->next;
         if (w->number <= j->newest) {
@@ -178,6 +182,7 @@ static void done(struct job *job)
 
 static void make_batch(struct node *n, uint64_t after, struct buf *out)
 {
+    CHECK(out->len == 0); /* The header is patched at fixed offsets. */
     buf_u64(out, 0);
     buf_u64(out, (uint64_t)loop_wall_now_ms());
     provisional_encode_pending_writes(registry_get_provisional_writes(n), after, SIZE_MAX, out);
@@ -200,6 +205,7 @@ void registry_journal_write(struct node *n)
         j->size = 0;
     if (s->entries)
         make_batch(n, j->size ? j->newest : 0, &j->batch);
+    CHECK(j->size % BLOCK == 0);
     j->newest = s->newest;
     j->merges = s->merges;
     j->busy = true;

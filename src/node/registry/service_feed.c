@@ -124,6 +124,7 @@ bool service_feeds_send_updates_step(struct node *n)
     int64_t began_us = loop_clock_us();
     while (all->due && loop_clock_us() - began_us < FEED_BUDGET_US) {
         struct feed *f = all->due;
+        CHECK(f->due);
         all->due = f->next_due;
         f->due = false;
         refresh_feed(n, f);
@@ -302,6 +303,8 @@ static void drop_subscription(struct push_feed *u)
     struct push_stream *s = u->stream;
     struct node *n = s->call->node;
     struct push_feed **at = &s->feeds;
+    CHECK(s->n > 0);
+    CHECK((u->prev ? u->prev->next : u->of->first) == u);
     while (*at != u)
         at = &(*at)->sibling;
     *at = u->sibling;
@@ -370,5 +373,6 @@ void service_feeds_open(struct node *n)
 void service_feeds_close(struct node *n)
 {
     CHECK(!feeds_of(n)->by_name.n);
+    CHECK(!feeds_of(n)->due);
     map_close(&feeds_of(n)->by_name);
 }
