@@ -75,6 +75,7 @@ void rollout_gate_record_result(const struct rollout *r, struct rollout_leader_s
 static bool enter_phase(struct step_context *x, enum rollout_phase phase, const char *what,
                         const char *why)
 {
+    CHECK(x->s->phase < ROLLOUT_DONE);
     struct rollout_event e = { x->f->wall_ms, 0, SPAN_NONE, span_text(what), span_text(why) };
     rollout_enter_phase(x->s, phase, e);
     return true;
@@ -224,6 +225,7 @@ static bool open_wave(struct step_context *x)
 {
     const struct rollout_plan *p = &x->r->plan;
     struct rollout_state *s = x->s;
+    CHECK(s->n_waves < p->n_waves);
     const struct rollout_wave *w = &p->waves[s->n_waves];
     int64_t goal = rollout_select_next_wave_clients(p, s, x->f->census);
     for (size_t i = 0; i < x->f->n_regions && !goal; i++)

@@ -198,6 +198,7 @@ static struct update begin_update(struct rollout_state *s, const struct rollout_
 
 static void remove_at(struct update *u, size_t i)
 {
+    CHECK(i < u->roster->n);
     memmove(u->items + i, u->items + i + 1, (--u->roster->n - i) * sizeof(*u->items));
     u->changed = true;
 }

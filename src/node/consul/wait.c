@@ -36,6 +36,7 @@ static void drop_empty(struct node *n, struct consul_topic *t)
     if (t->first || t->due)
         return;
     CHECK(!t->last && (!t->tree || waits_of(n)->trees[t->tree - 1] > 0));
+    CHECK(map_get(&waits_of(n)->topics, t->key) == t);
     map_remove(&waits_of(n)->topics, t->key);
     waits_of(n)->trees[t->tree ? t->tree - 1 : 0] -= t->tree > 0;
     mem_free(&n->alloc, t, sizeof(*t));
@@ -47,6 +48,8 @@ void consul_unregister_blocking_query(struct consul_query *q)
     struct consul_topic *t = q->topic;
     if (!t)
         return;
+    CHECK((q->prev ? q->prev->next : t->first) == q);
+    CHECK((q->next ? q->next->prev : t->last) == q);
     if (t->at == q)
         t->at = q->next;
     *(q->prev ? &q->prev->next : &t->first) = q->next;
@@ -175,6 +178,7 @@ static void set_due(struct consul_blocking_queries *w, struct consul_topic *t)
     t->at = t->first;
     if (t->due)
         return;
+    CHECK(!*w->due_end);
     t->due = true;
     t->next_due = NULL;
     *w->due_end = t;
@@ -315,6 +319,7 @@ bool consul_resume_blocking_queries_step(struct node *n)
     loop_spend(n->loop, CONSUL_WAKE_US);
     while (w->due) {
         struct consul_topic *t = w->due;
+        CHECK(t->due);
         if (wake_one(t)) {
             if (!loop_left(n->loop))
                 return true;

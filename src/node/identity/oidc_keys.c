@@ -59,6 +59,7 @@ static void log_fetch_error(struct oidc *o, const char *fault)
 static void finish_fetch(struct oidc *o, const char *fault)
 {
     struct node *n = o->node;
+    CHECK(o->stage != OIDC_IDLE);
     o->stage = OIDC_IDLE;
     o->tried_ms = loop_now_ms(n->loop);
     if (fault)
@@ -203,6 +204,7 @@ static bool wait_for_keys(struct call *call)
         n->metrics.oidc_waits_full++;
         return false;
     }
+    CHECK(!c->for_keys);
     oidc_get_caller_issuer(call)->waiting++;
     c->waits = c->for_keys = c->has_waited = true;
     /* Wait without a deadline, because the request to the issuer has its own timeout. */

@@ -58,6 +58,7 @@ static void start_next(struct resolver *r)
 {
     if (r->running)
         return;
+    CHECK(r->next_new <= r->all.n && r->next_old <= r->all.n);
     if (r->next_new < r->all.n)
         r->running = r->all.items[r->next_new++];
     for (; !r->running && r->next_old < r->all.n; r->next_old++)
@@ -121,6 +122,7 @@ static struct entry *add(struct resolver *r, struct span name)
 
 static void drop(struct resolver *r, struct entry *e)
 {
+    CHECK(map_get(&r->by_name, hash_bytes(span_text(e->name), 0)) == e);
     map_remove(&r->by_name, hash_bytes(span_text(e->name), 0));
     mem_free(r->alloc, e, sizeof(*e) + strlen(e->name) + 1);
 }
@@ -150,6 +152,7 @@ enum resolver_status resolver_find_address(struct resolver *r, enum resolver_use
 void resolver_set_change_callback(struct resolver *r, enum resolver_user user,
                                   void (*callback)(void *context), void *context)
 {
+    CHECK(!callback || !r->users[user].callback);
     r->users[user].callback = callback;
     r->users[user].context = context;
 }
@@ -160,8 +163,11 @@ static void end_period(struct resolver *r)
     size_t kept = 0;
     for (size_t i = 0; i < r->all.n; i++) {
         struct entry *e = r->all.items[i];
-        for (int u = 0; u < RESOLVER_USERS; u++)
-            r->users[u].n_names -= (e->users & ~e->recent) >> u & 1;
+        for (int u = 0; u < RESOLVER_USERS; u++) {
+            unsigned unused = (e->users & ~e->recent) >> u & 1;
+            CHECK(r->users[u].n_names >= unused);
+            r->users[u].n_names -= unused;
+        }
         e->users = e->recent;
         e->recent = 0;
         if (e->users || e == r->running) {

@@ -113,6 +113,7 @@ static bool ring_is_alone(const struct ring *r)
 
 static void ring_remove(struct ring *r)
 {
+    CHECK(r->prev->next == r && r->next->prev == r);
     r->prev->next = r->next;
     r->next->prev = r->prev;
     ring_init(r, r->owner);
@@ -193,6 +194,7 @@ static void snapshot_outdate(struct resolved_views *x, struct snapshot *s)
 {
     if (!s->n_watchers)
         return;
+    CHECK(map_get(&x->by_digest, s->digest) == s);
     while (s->n_watchers)
         watch_remove(x->hub, s->watchers[--s->n_watchers]);
     map_remove(&x->by_digest, s->digest);
@@ -203,6 +205,7 @@ static void snapshot_outdate(struct resolved_views *x, struct snapshot *s)
 
 static void snapshot_release(struct resolved_views *x, struct snapshot *s)
 {
+    CHECK(!s || s->holders > 0);
     if (!s || --s->holders)
         return;
     CHECK(ring_is_alone(&s->subscribers));
@@ -412,6 +415,7 @@ static bool send_difference(struct resolved_views *x, struct resolved_subscriber
 static void adopt_snapshot(struct resolved_views *x, struct resolved_subscriber *v,
                            struct snapshot *s)
 {
+    CHECK(s->holders > 0);
     s->holders++;
     ring_move_to_end(&s->subscribers, &v->sharing);
     snapshot_release(x, v->snapshot);
@@ -721,6 +725,7 @@ const struct resolved_hash_keys *resolved_views_get_hash_seeds(const struct node
 
 void resolved_views_subscribe(struct subscription *subscription, const struct push_message *m)
 {
+    CHECK(!subscription->resolved);
     struct node *n = subscription->stream->call->node;
     struct resolved_subscriber *v = subscription->resolved = mem_zero(&n->alloc, sizeof(*v));
     v->subscription = subscription;
@@ -745,6 +750,7 @@ void resolved_views_unsubscribe(struct subscription *subscription)
     struct resolved_views *x = views_of(subscription->stream->call->node);
     struct resolved_subscriber *v = subscription->resolved;
     bool others = false;
+    CHECK(v->subscription == subscription && x->n_subscribers > 0);
     free_subscriber(x, v);
     subscription->resolved = NULL;
     x->n_subscribers--;
@@ -781,6 +787,7 @@ void resolved_views_close(struct node *n)
 {
     struct resolved_views *x = views_of(n);
     CHECK(!x->n_subscribers && !x->n_requests && ring_is_alone(&x->current));
+    CHECK(ring_is_alone(&x->due) && ring_is_alone(&x->waiting));
     for (size_t i = 0; i < CACHED_READS; i++)
         buf_close(&x->cache[i].key);
     loop_timer_clear(n->loop, &x->retry);

@@ -1,5 +1,6 @@
 /* Defines the streams subsystem: the order in which locks, watches and subscriptions see events,
  * and their gauges. */
+#include "base/check.h"
 #include "node/streams/resolved.h"
 #include "node/streams/secret_rotation.h"
 #include "node/streams/streams_int.h"
@@ -10,6 +11,7 @@ void progress_notify_cancel(struct delayed_progress *d)
     struct streams *s = d->call->node->state.streams;
     if (!d->place)
         return;
+    CHECK(d->place <= s->delayed.n && s->delayed.items[d->place - 1] == d);
     struct delayed_progress *last = s->delayed.items[--s->delayed.n];
     s->delayed.items[d->place - 1] = last;
     last->place = d->place;
