@@ -157,7 +157,7 @@ static void note_close(struct node *n, struct audit_note *note)
 /* A call that is refused early has no protocol yet, but its listener or method may have one. */
 static const char *protocol_of(const struct call *call)
 {
-    const char *own = call->conn ? call->from->protocol : NULL;
+    const char *own = call->from ? call->from->protocol : NULL;
     if (own && !call->handler.ops->protocol)
         return own;
     return call->method && call->method->api == GRPC_CONFMAN ? "grpc" : call_protocol_name(call);
@@ -168,7 +168,7 @@ static struct audit_note *note_begin(struct call *call, const struct request *r)
 {
     if (!call->node->state.config->audit)
         return NULL;
-    const char *from = call->conn ? call->from->peer : "";
+    const char *from = call->from ? call->from->peer : "";
     /* A write that the node makes on a user's behalf, such as revoking a token, is attributed to
      * that user. */
     bool for_him = r->auth_revision == REQUEST_BY_NODE && call->caller.who;
