@@ -186,7 +186,10 @@ class FilteredLists(unittest.TestCase):
 @confman_only
 class HiddenItemsCountAgainstNoLimit(unittest.TestCase):
     def setUp(self):
-        node = Node(args=["--consul-config-prefix", "configs"])
+        self.start()
+
+    def start(self, *args):
+        node = Node(args=["--consul-config-prefix", "configs", *args])
         add_listeners(node)
         self.node = self.enterContext(node)
 
@@ -196,11 +199,12 @@ class HiddenItemsCountAgainstNoLimit(unittest.TestCase):
         self.assertIn(answer.status, [status] if status else [200, 201], answer.body[:300])
         return answer
 
-    def enable_auth(self, prefix):
-        """Returns the keys of root, and of an account that may read only below the prefix."""
+    def enable_auth(self, *prefixes):
+        """Returns the keys of root, and of an account that may read only below the prefixes."""
         self.ask("rest", "PUT", "/v1/roles/part", {})
-        self.ask("rest", "POST", "/v3/auth/role/grant", dict(
-            name="part", perm=dict(key=b64(prefix), range_end=b64(prefix + "~"))))
+        for prefix in prefixes:
+            self.ask("rest", "POST", "/v3/auth/role/grant", dict(
+                name="part", perm=dict(key=b64(prefix), range_end=b64(prefix + "~"))))
         self.ask("rest", "PUT", "/v1/users/root", dict(roles=["root"]))
         keys = []
         for name in ("root", "part"):
@@ -230,6 +234,60 @@ class HiddenItemsCountAgainstNoLimit(unittest.TestCase):
             self.ask("rest", "POST", "/v1/txn", dict(
                 changes=[dict(key=f"many/{i}/{k}", value=1) for k in range(100)]))
         self.check_consul_folder("configs/default/", "confman/config/default/")
+
+    def test_a_config_that_refers_to_a_hidden_one_is_left_out_of_a_consul_folder(self):
+        for key, value in (("hidden", "x"), ("own/a", "1"), ("own/b", "${hidden}"),
+                           ("own/c", "${own/b}"), ("own/d", "${own/a}")):
+            self.ask("rest", "PUT", "/v1/config/" + key, dict(value=value))
+        _, part = self.enable_auth("confman/config/default/own/")
+        wanted = ["configs/default/own/a", "configs/default/own/d"]
+        for path in "/v1/kv/configs/default/", "/v1/kv/configs/default/own/":
+            self.assertEqual(self.ask("consul", "GET", path + "?keys", key=part).json, wanted)
+            entries = self.ask("consul", "GET", path + "?recurse", key=part).json
+            self.assertEqual([entry["Key"] for entry in entries], wanted)
+        for path in "default/own/b", "default:json/own":
+            self.ask("consul", "GET", "/v1/kv/configs/" + path, key=part, status=403)
+
+    def test_a_page_reserves_no_memory_for_items_that_it_omits(self):
+        self.start("--answer-bytes-max", "500000")
+        self.ask("rest", "PUT", "/v1/environments/default", {})
+        self.ask("rest", "PUT", "/v1/environments/child", dict(parent="default"))
+        for key in "shared/a", "shared/b":
+            self.ask("rest", "PUT", "/v1/config/" + key, dict(value="x" * 300000))
+            self.ask("rest", "PUT", f"/v1/config/{key}?environment=child", dict(value="hidden"))
+        self.ask("rest", "PUT", "/v1/config/own?environment=child", dict(value=1))
+        # One key sorts before the reserved prefix and one after it, so two ranges are read.
+        for key in "a1", "a2-hidden", "z1":
+            self.ask("rest", "PUT", "/v1/keys/" + key, b"x" * 300000)
+        _, part = self.enable_auth("confman/config/default/", "confman/config/child/own", "a1", "z")
+        for path, wanted in (("/v1/config?environment=child", "own"), ("/v1/keys?limit=1", "a1")):
+            items = self.ask("rest", "GET", path, key=part).json["items"]
+            self.assertEqual([item["key"] for item in items], [wanted])
+        self.ask("rest", "GET", "/v1/keys", key=part, status=413)
+
+    def evaluate_all(self, key, status=None):
+        return self.ask("rest", "POST", "/ofrep/v1/evaluate/flags?environment=child", {}, key,
+                        status).json
+
+    def test_many_flags(self):
+        self.ask("rest", "PUT", "/v1/environments/default", {})
+        self.ask("rest", "PUT", "/v1/environments/child", dict(parent="default"))
+        off = dict(FLAG, defaultVariant="off")
+        for environment, flags in (("default", {f"many{i}": FLAG for i in range(10000)}),
+                                   ("child", {"a": FLAG, "own2": off, "own3": FLAG}),
+                                   ("default", {"own1": FLAG, "own2": FLAG, "own3": FLAG})):
+            self.ask("rest", "POST", "/v1/import?format=flags&environment=" + environment,
+                     dict(flags=flags))
+        root, part = self.enable_auth("confman/flag/default/own", "confman/flag/child/a",
+                                      "confman/flag/child/own2")
+        self.assertEqual([(f["key"], f["value"]) for f in self.evaluate_all(part)["flags"]],
+                         [("a", True), ("own1", True), ("own2", False)])
+        self.assertIn("evaluate single flags", self.evaluate_all(root, 413)["detail"])
+        # Flags beyond the first 10,000 are compiled for each request, which has a limit.
+        large = dict(FLAG, variants=dict(on="a", off="x" * 240000))
+        for i in range(18):
+            self.ask("rest", "PUT", f"/v1/flags/own-large{i}", large, root)
+        self.evaluate_all(part, 413)
 
     @pytest.mark.check
     def test_many_consul_keys(self):

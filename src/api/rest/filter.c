@@ -1,7 +1,41 @@
-/* Filters list responses by the caller's permissions. The range reads of a list are already limited
- * to the keys that the caller may read. These functions check the items that do not come from those
- * reads. */
+/* Filters list responses by the caller's permissions. The range reads of a list are limited to the
+ * keys that the caller may read. Items that do not come from those reads are checked one by one. */
+#include "api/rest/filter.h"
 #include "api/rest/rest_int.h"
+#include "base/check.h"
+
+enum err rest_read_permitted_range(const struct rest_filter *caller, const struct kv *kv,
+                                   const struct kv_range *whole, struct arena *arena,
+                                   bool *permitted, struct kv_range_result *out)
+{
+    struct auth_permission part = { .range_end = whole->key };
+    size_t limit = (size_t)whole->limit;
+    CHECK(limit > 0 || whole->count_only);
+    *out = (struct kv_range_result){ .keys_only = whole->keys_only };
+    out->items = ARENA_ARRAY(arena, const struct kv_version *, limit + 1);
+    while (!out->more && auth_first_readable(caller->auth, caller->user, part.range_end,
+                                             whole->range_end, arena, &part)) {
+        struct kv_range range = *whole;
+        struct kv_range_result found;
+        *permitted = true;
+        /* Stop without counting. A count-only request is used only to test whether the user may
+         * read anything in the range, and *permitted now answers that. */
+        if (whole->count_only)
+            break;
+        range.key = part.key;
+        range.range_end = part.range_end;
+        range.limit = (int64_t)(limit - out->n) + 1;
+        enum err e = kv_range(kv, &range, arena, &found);
+        if (e != ERR_OK)
+            return e;
+        out->more = out->n + found.n > limit;
+        for (size_t i = 0; i < found.n && out->n < limit; i++)
+            out->items[out->n++] = found.items[i];
+        if (span_equal(part.range_end, whole->range_end))
+            break;
+    }
+    return ERR_OK;
+}
 
 bool rest_is_client_library_request(const struct http_request *http)
 {

@@ -160,6 +160,7 @@ static const struct flag *flag_behind(struct flagset *s, struct span name, char 
     *why = NULL;
     if (!definition.data)
         return NULL;
+    s->uncached_bytes += definition.len;
     return compile(s, arena_copy(spare, name), definition, spare, why);
 }
 
@@ -463,6 +464,11 @@ size_t flagset_count(const struct flagset *s)
 bool flagset_over(const struct flagset *s)
 {
     return s->over;
+}
+
+size_t flagset_uncached_compiled_bytes(const struct flagset *s)
+{
+    return s->uncached_bytes;
 }
 
 uint64_t flagset_generation(const struct flagset *s)

@@ -140,3 +140,6 @@ struct span flagset_key(struct arena *arena, struct span environment, struct spa
 struct span flagset_shared_key(struct arena *arena, struct span environment);
 /* Returns the size of the definition that evaluating flag i has to compile first, or 0. */
 size_t flagset_uncompiled_bytes(const struct flagset *s, size_t i);
+/* Flags beyond FLAGSET_FLAGS_MAX are not cached, so each evaluation compiles them again. Returns
+ * the total size of the definitions that this set has compiled in that way. */
+size_t flagset_uncached_compiled_bytes(const struct flagset *s);

@@ -27,6 +27,7 @@ struct flagset {
     uint8_t *portability;       /* document.c caches here which shared rules flagd can evaluate */
     VEC(struct entry *) entries;
     bool over; /* there are more than are here */
+    size_t uncached_bytes; /* see flagset_uncached_compiled_bytes */
     uint64_t generation;
     int64_t counted_since_ms;
     int64_t counting_ms; /* the time of the running evaluation; 0: it does not count */

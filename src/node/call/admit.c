@@ -407,14 +407,16 @@ size_t admit_estimate_reply_size(const struct reply *reply)
     return reply->type == REQUEST_TXN ? txn_size(&reply->txn) : 0;
 }
 
-/* True for the lists that send only one page of what they read from the store. They build at most a
- * few MiB, and call_answer_http reserves memory for the finished page. */
+/* True for the lists that send only a part of what they read from the store: one page, without the
+ * items that a nearer environment overrides. A page has a size limit, and call_answer_http reserves
+ * memory for it when it is finished. */
 static bool sends_one_page(const struct call *call)
 {
     const struct rest_call *r = call->rest;
-    return r && (r->route == ROUTE_FLAGS ||
-                 (r->page && (r->route == ROUTE_GUARDS || r->route == ROUTE_SCHEMAS ||
-                              r->route == ROUTE_ENVIRONMENTS)));
+    return r &&
+           (r->route == ROUTE_FLAGS || r->route == ROUTE_CONFIG_LIST || r->route == ROUTE_KEYS ||
+            (r->page && (r->route == ROUTE_GUARDS || r->route == ROUTE_SCHEMAS ||
+                         r->route == ROUTE_ENVIRONMENTS)));
 }
 
 enum err admit_response(struct call *call, const struct reply *reply)

@@ -1,5 +1,6 @@
 /* Flags: definitions as keys, evaluation, and OFREP (OpenFeature's remote evaluation, 0.3). */
 #include "api/rest/rest_int.h"
+#include "api/rest/filter.h"
 #include "api/rest/push/watch.h"
 #include "api/rest/flag/values.h"
 #include "base/check.h"
@@ -617,7 +618,10 @@ void rest_respond_bulk_flags(const struct rest_call *call, struct span body, str
                              struct http_answer *out)
 {
     if (!body.len) {
-        http_build_error(ERR_ANSWER_TOO_LARGE, NULL, arena, out);
+        http_build_error(ERR_ANSWER_TOO_LARGE,
+                         "there are too many flags, or they are too large, to evaluate at once; "
+                         "evaluate single flags, or use a credential that may read fewer flags",
+                         arena, out);
         return;
     }
     uint64_t seed = call->ticket.len ? hash_bytes(call->ticket, 0) : 0;
@@ -639,6 +643,67 @@ static bool is_listed(const struct answering *a, struct span name)
            rest_list_caller_may_read_name(a->call, a->kv, NULL, KEYS_FLAG, name, a->arena->alloc);
 }
 
+/* Behind the slash after its environment. */
+static struct span name_of(const struct kv_version *v)
+{
+    struct span rest = span_from(kv_key(v), sizeof(FLAGSET_FLAGS) - 1);
+    const uint8_t *slash = rest.len ? memchr(rest.data, '/', rest.len) : NULL;
+    return slash ? span_from(rest, (size_t)(slash - rest.data) + 1) : SPAN_NONE;
+}
+
+/* The next flag by name, from the nearest environment that has it; NULL: the lists are over. */
+static const struct kv_version *next_flag(const struct kv_range_result **levels, size_t *at,
+                                          size_t n)
+{
+    const struct kv_version *out = NULL;
+    for (size_t i = 0; i < n; i++) {
+        const struct kv_version *v = at[i] < levels[i]->n ? levels[i]->items[at[i]] : NULL;
+        if (v && (!out || span_compare(name_of(v), name_of(out)) < 0))
+            out = v;
+    }
+    for (size_t i = 0; i < n && out; i++)
+        at[i] += at[i] < levels[i]->n && span_equal(name_of(levels[i]->items[at[i]]), name_of(out));
+    return out;
+}
+
+/* Evaluates the flags that the caller may read, in an environment with more flags than its flag set
+ * holds. The names therefore come from the store. Returns false if a limit is exceeded. */
+static bool add_permitted_flags(struct answering *a, struct buf *out)
+{
+    enum { UNCACHED_BYTES_MAX = 4 << 20 };
+    struct kv_range_result found[ENVIRONMENT_LEVELS_MAX];
+    const struct kv_range_result *levels[ENVIRONMENT_LEVELS_MAX];
+    size_t at[ENVIRONMENT_LEVELS_MAX] = { 0 }, count = 0;
+    size_t compiled_before = flagset_uncached_compiled_bytes(a->set);
+    struct jsonw w = { out, false };
+    for (size_t i = 0; i < a->flag->n_levels; i++) {
+        struct span root = flagset_key(a->arena, a->flag->levels[i], SPAN_NONE);
+        struct kv_range all = { .key = root,
+                                .range_end = kv_prefix_end(root, a->arena),
+                                .limit = FLAGSET_FLAGS_MAX };
+        bool permitted;
+        levels[i] = &found[i];
+        enum err e = rest_read_permitted_range(a->call->filter, a->kv, &all, a->arena, &permitted,
+                                               &found[i]);
+        if (e != ERR_OK || found[i].more)
+            return false;
+    }
+    for (const struct kv_version *v; (v = next_flag(levels, at, a->flag->n_levels)) != NULL;) {
+        struct flag_result result;
+        struct span name = name_of(v);
+        if (!utf8_valid(name) || !is_listed(a, name) ||
+            !flagset_evaluate_named(a->set, name, &a->context, &result))
+            continue;
+        jsonw_object(&w);
+        flag_result_write(&w, name, &result);
+        jsonw_object_end(&w);
+        if (++count > FLAGSET_FLAGS_MAX || out->len > REST_VALUES_MAX ||
+            flagset_uncached_compiled_bytes(a->set) - compiled_before > UNCACHED_BYTES_MAX)
+            return false;
+    }
+    return true;
+}
+
 /* A filtered response names no event stream, which needs permission on all flags. */
 static void all_answer(struct answering *a, struct http_answer *out)
 {
@@ -648,7 +713,10 @@ static void all_answer(struct answering *a, struct http_answer *out)
     a->context.steps = &steps;
     buf_open(&b, a->arena->alloc);
     rest_bulk_flags_begin(&b);
-    size_t count = flagset_over(a->set) ? 0 : flagset_count(a->set);
+    bool over = flagset_over(a->set);
+    size_t count = over ? 0 : flagset_count(a->set);
+    if (over && a->call->filter)
+        over = !add_permitted_flags(a, &b);
     for (size_t i = 0; i < count && b.len <= REST_VALUES_MAX; i++)
         if (is_listed(a, flagset_name(a->set, i)))
             rest_bulk_flags_add_result(a->set, i, &a->context, &b);
@@ -656,7 +724,7 @@ static void all_answer(struct answering *a, struct http_answer *out)
         buf_text(&b, "],\"metadata\":{\"filtered\":true}}");
     else
         rest_bulk_flags_end(a->flag->environment, &b);
-    bool over = flagset_over(a->set) || b.len > REST_VALUES_MAX;
+    over = over || b.len > REST_VALUES_MAX;
     rest_respond_bulk_flags(a->call, over ? SPAN_NONE : arena_copy(a->arena, buf_all(&b)), a->arena,
                             out);
     buf_close(&b);
@@ -681,14 +749,6 @@ void flag_definition_write(struct jsonw *w, const struct kv *kv, const struct ro
         jsonw_raw(w, kv_value(v));
     else
         jsonw_raw(w, SPAN("null")); /* written by another door; evaluating it says PARSE_ERROR */
-}
-
-/* Behind the slash after its environment. */
-static struct span name_of(const struct kv_version *v)
-{
-    struct span rest = span_from(kv_key(v), sizeof(FLAGSET_FLAGS) - 1);
-    const uint8_t *slash = rest.len ? memchr(rest.data, '/', rest.len) : NULL;
-    return slash ? span_from(rest, (size_t)(slash - rest.data) + 1) : SPAN_NONE;
 }
 
 /* An environment may have a local override of a flag that it inherits. */
@@ -808,21 +868,6 @@ static void written(struct answering *a, const struct kv_txn_result *t, int64_t 
     jsonw_put_number(w, "revision", revision);
     jsonw_put_bool(w, "deleted", true);
     http_finish_json_response(w, 200, a->arena, out);
-}
-
-/* The next flag by name, from the nearest environment that has it; NULL: the lists are over. */
-static const struct kv_version *next_flag(const struct kv_range_result **levels, size_t *at,
-                                          size_t n)
-{
-    const struct kv_version *out = NULL;
-    for (size_t i = 0; i < n; i++) {
-        const struct kv_version *v = at[i] < levels[i]->n ? levels[i]->items[at[i]] : NULL;
-        if (v && (!out || span_compare(name_of(v), name_of(out)) < 0))
-            out = v;
-    }
-    for (size_t i = 0; i < n && out; i++)
-        at[i] += at[i] < levels[i]->n && span_equal(name_of(levels[i]->items[at[i]]), name_of(out));
-    return out;
 }
 
 static bool may_read_shared_rules(const struct answering *a)
