@@ -337,8 +337,7 @@ enum {
     FIELDS_ALL = 127,
 };
 
-/* Returns the groups of fields that the filter reads. */
-static unsigned fields_of_filter(const struct filter *filter)
+unsigned consul_fields_of_filter(const struct filter *filter)
 {
     static const struct {
         const char *name;
@@ -483,9 +482,8 @@ static void tag_set_open(struct consul_response_writer *t, const struct catalog_
     out->slots = ARENA_ARRAY(&t->own, struct span, out->size);
 }
 
-/* Writes the service's name and the union of the selected instances' tags, or nothing if none is
- * selected. Consecutive instances usually share one tag set, which is then scanned only once. */
-static void write_service_tags(struct consul_response_writer *t, const struct catalog_service *s,
+/* Consecutive instances usually share one tag set, which is then scanned only once. */
+void consul_write_service_tags(struct consul_response_writer *t, const struct catalog_service *s,
                                unsigned fields)
 {
     struct tag_set seen = { .size = 0 };
@@ -513,12 +511,12 @@ static void answer_services(struct consul_response_writer *t)
 {
     struct catalog_iterator walk;
     const struct catalog_service *s;
-    unsigned fields = fields_of_filter(t->call->filter);
+    unsigned fields = consul_fields_of_filter(t->call->filter);
     jsonw_object(&t->w);
     catalog_iterate_services(t->view->catalog, t->call->name_space, &walk);
     while (consul_response_within_budget(t) && (s = catalog_next_service(&walk)) != NULL)
         if (consul_may_read_service(t, s->key))
-            write_service_tags(t, s, fields);
+            consul_write_service_tags(t, s, fields);
     jsonw_object_end(&t->w);
 }
 
@@ -546,13 +544,18 @@ static bool node_has_content(const struct catalog_agent *a)
     return a->itself != NULL;
 }
 
+bool consul_node_is_visible(const struct consul_response_writer *t, const struct catalog_agent *a)
+{
+    return node_has_content(a) && can_read_node(t, a);
+}
+
 static const struct catalog_agent *next_node(struct consul_response_writer *t,
                                              struct catalog_iterator *walk)
 {
     const struct catalog_agent *a;
     do
         a = consul_response_within_budget(t) ? catalog_next_agent(walk) : NULL;
-    while (a && !(node_has_content(a) && can_read_node(t, a) && consul_node_meta_matches(t, a)));
+    while (a && !(consul_node_is_visible(t, a) && consul_node_meta_matches(t, a)));
     return a;
 }
 
@@ -574,7 +577,7 @@ static const struct catalog_agent *find_node(struct consul_response_writer *t)
 {
     const struct catalog_agent *a =
         catalog_find_node(t->view->catalog, t->call->name_space, t->call->name);
-    return a && node_has_content(a) && can_read_node(t, a) ? a : NULL;
+    return a && consul_node_is_visible(t, a) ? a : NULL;
 }
 
 static void answer_catalog_node(struct consul_response_writer *t)
@@ -606,7 +609,8 @@ static void answer_catalog_node(struct consul_response_writer *t)
     jsonw_object_end(&t->w);
 }
 
-static void write_node_checks(struct consul_response_writer *t, const struct catalog_agent *a)
+void consul_write_all_checks_of_node(struct consul_response_writer *t,
+                                     const struct catalog_agent *a)
 {
     struct consul_parsed_instance s;
     consul_write_node_checks(t, a, true);
@@ -625,7 +629,7 @@ static void answer_health_node(struct consul_response_writer *t)
     t->filters = true;
     jsonw_array(&t->w);
     if (a)
-        write_node_checks(t, a);
+        consul_write_all_checks_of_node(t, a);
     jsonw_array_end(&t->w);
 }
 
@@ -638,7 +642,7 @@ static void answer_health_state(struct consul_response_writer *t)
     jsonw_array(&t->w);
     catalog_iterate_agents(t->view->catalog, t->call->name_space, &walk);
     while ((a = next_node(t, &walk)) != NULL)
-        write_node_checks(t, a);
+        consul_write_all_checks_of_node(t, a);
     jsonw_array_end(&t->w);
 }
 

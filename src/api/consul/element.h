@@ -126,3 +126,17 @@ void consul_respond_one_service(struct consul_response_writer *t,
                                 const struct consul_parsed_instance *s);
 void consul_respond_health_status(struct consul_response_writer *t, enum catalog_status status);
 void consul_respond_health_not_found(struct consul_response_writer *t);
+
+/* ---- parts of the lists of the whole catalog (answer.c) ---- */
+
+/* True if the node has a visible instance or a record, and the caller may read the node. */
+bool consul_node_is_visible(const struct consul_response_writer *t, const struct catalog_agent *a);
+/* Writes the checks of the node, and of those of its instances that the caller may read. */
+void consul_write_all_checks_of_node(struct consul_response_writer *t,
+                                     const struct catalog_agent *a);
+/* Returns the groups of an instance's fields that the filter reads. */
+unsigned consul_fields_of_filter(const struct filter *filter);
+/* Writes the service's name and the union of the selected instances' tags, or nothing if none is
+ * selected. `fields` comes from consul_fields_of_filter. */
+void consul_write_service_tags(struct consul_response_writer *t, const struct catalog_service *s,
+                               unsigned fields);

@@ -15,8 +15,9 @@ struct encode_job {
     struct call *call;
     struct encoder *encoder;
     call_encoded_fn *done;
+    call_store_encoded_fn *store; /* NULL unless the result is cached */
     void *context;
-    bool started;
+    bool holds_call; /* If set, the job is finished even if its client leaves. */
     struct alloc heap;
     struct arena arena;
     struct encoded result;
@@ -38,14 +39,20 @@ static void dequeue(struct encode_queue *q, const struct encode_job *j)
     q->waiting.n = kept;
 }
 
+static void hold_call(struct encode_job *j)
+{
+    if (!j->holds_call)
+        call_hold(j->call);
+    j->holds_call = true;
+}
+
 static void start_next(struct encode_queue *q)
 {
     if (!q->waiting.n || thread_count_jobs(q->worker) >= ENCODE_THREADS)
         return;
     struct encode_job *j = q->waiting.items[0];
     dequeue(q, j);
-    j->started = true;
-    call_hold(j->call);
+    hold_call(j);
     thread_submit(q->worker, &j->job);
 }
 
@@ -61,6 +68,8 @@ static void finish_job(struct job *job)
 {
     struct encode_job *j = (struct encode_job *)job;
     struct node *n = j->call->node;
+    if (j->store)
+        j->store(n, j->context, &j->result);
     if (call_release_hold(j->call)) {
         call_pop_work_item(j->call, &j->work);
         j->done(j->call, j->context, &j->result);
@@ -76,14 +85,14 @@ static void on_call_ended(struct call *call)
 {
     struct encode_job *j =
         (struct encode_job *)((char *)call->work - offsetof(struct encode_job, work));
-    if (j->started)
+    if (j->holds_call)
         return;
     dequeue(call->node->state.serve->encode_queue, j);
     encoder_close(j->encoder);
 }
 
-static void enqueue(struct call *call, struct encoder *encoder, call_encoded_fn *done,
-                    void *context)
+static void enqueue(struct call *call, struct encoder *encoder, call_store_encoded_fn *store,
+                    call_encoded_fn *done, void *context)
 {
     static const struct work_ops ops = { .gone = on_call_ended };
     struct node *n = call->node;
@@ -98,12 +107,15 @@ static void enqueue(struct call *call, struct encoder *encoder, call_encoded_fn 
                               .call = call,
                               .encoder = encoder,
                               .done = done,
+                              .store = store,
                               .context = context };
     alloc_heap(&j->heap);
     j->heap.wipes = n->alloc.wipes;
     arena_open(&j->arena, &j->heap);
     call_save_revision_and_consistency_headers(call);
     call_push_work_item(call, &j->work, &ops);
+    if (store)
+        hold_call(j);
     VEC_PUSH(&q->waiting, &n->alloc, j);
     start_next(q);
 }
@@ -120,12 +132,20 @@ void call_run_response_encoder(struct call *call, struct encoder *encoder, call_
         costly = result.err == ERR_ANSWER_TOO_LARGE;
     }
     if (costly) {
-        enqueue(call, encoder, done, context);
+        enqueue(call, encoder, NULL, done, context);
     } else {
         done(call, context, &result);
         encoder_close(encoder);
     }
     arena_close(&scratch);
+}
+
+void call_run_cached_response_encoder(struct call *call, struct encoder *encoder,
+                                      call_store_encoded_fn *store, call_encoded_fn *done,
+                                      void *context)
+{
+    CHECK(store);
+    enqueue(call, encoder, store, done, context);
 }
 
 size_t call_response_bytes_max(const struct node *n)

@@ -1,10 +1,24 @@
-/* Caches the responses to Consul catalog queries, so that identical queries share one encoding. */
+/* Caches the responses to Consul catalog queries, so that identical queries share one encoding.
+ * A worker thread writes large lists of the whole catalog, so that other clients do not wait. */
+#include "api/consul/snapshot.h"
+#include "base/check.h"
 #include "core/auth/auth.h"
+#include "node/call/encode.h"
 #include "node/consul/consul_int.h"
+
+/* How often a query that waits for the worker thread looks for its list again. */
+enum { LIST_RETRY_MS = 10 };
 
 void consul_cache_clear(struct node *n)
 {
     response_cache_clear(&n->state.consul->shares);
+    response_cache_clear(&n->state.consul->large_lists);
+}
+
+void consul_cache_on_state_dropped(struct node *n)
+{
+    consul_cache_clear(n);
+    n->state.consul->encoding_is_outdated = true;
 }
 
 /* With auth enabled, the cache key includes the user and the auth revision. */
@@ -18,8 +32,140 @@ static void write_cache_key(const struct consul_query *q, struct buf *out)
     buf_span(out, q->request.user);
 }
 
-void consul_get_or_build_response(struct consul_query *q, const struct catalog *c,
-                                  struct http_answer *out, bool *gzipped)
+static bool wants_gzip(const struct consul_query *q)
+{
+    return q->zips && !q->call.pretty;
+}
+
+/* `index` is the X-Consul-Index of the state from which the body was built. */
+static void respond(struct consul_query *q, struct span body, bool zipped, bool hit, uint64_t index)
+{
+    struct http_answer a = { .status = 200, .body = body };
+    http_answer_add_header(&a, "content-type", SPAN("application/json"));
+    if (q->call.cached)
+        http_answer_add_header(&a, "x-cache", hit ? SPAN("HIT") : SPAN("MISS"));
+    http_answer_add_header(&a, "vary", SPAN("accept-encoding"));
+    if (zipped)
+        http_answer_add_header(&a, "content-encoding", SPAN("gzip"));
+    consul_add_meta_headers(q, consul_keep_index_monotonic(index, q->call.index), &a);
+    consul_respond(q->owner, &a);
+}
+
+/* ---- large lists ---- */
+
+/* Writes and compresses a large list on a worker thread. Allocated in the call's arena. */
+struct list_encoder {
+    struct encoder encoder; /* must be first */
+    struct consul_api *api;
+    const struct consul_snapshot *snapshot;
+    size_t bytes_max;
+    /* The worker thread writes these two. `answer` has the status, and the text of an error. */
+    struct worker_response *response;
+    struct http_answer *answer;
+    struct span zipped; /* the compressed body; valid as long as the result */
+    struct span key;    /* with `index`, identifies the list in the cache */
+    uint64_t index;
+};
+
+static struct encoded encode_list(const struct encoder *e, size_t budget, struct arena *arena)
+{
+    const struct list_encoder *x = (const struct list_encoder *)e;
+    buf_open(&x->response->body, arena->alloc);
+    consul_snapshot_write(x->snapshot, budget < x->bytes_max ? budget : x->bytes_max,
+                          &x->response->body, arena, x->answer);
+    if (x->answer->status == 200)
+        worker_response_gzip(x->response);
+    return (struct encoded){ .body = x->answer->body };
+}
+
+static void close_list_encoder(struct encoder *e)
+{
+    struct list_encoder *x = (struct list_encoder *)e;
+    CHECK(x->api->encoding);
+    x->api->encoding = false;
+    worker_response_close(x->response);
+}
+
+static void store_list(struct node *n, void *context, const struct encoded *result)
+{
+    struct list_encoder *x = context;
+    (void)result;
+    x->zipped = buf_all(&x->response->zipped);
+    if (x->answer->status == 200 && !x->api->encoding_is_outdated)
+        response_cache_adopt(&x->api->large_lists, &n->alloc, x->key, (uint64_t[2]){ x->index },
+                             x->response);
+}
+
+static void on_list_encoded(struct call *call, void *context, const struct encoded *result)
+{
+    const struct list_encoder *x = context;
+    struct consul_query *q = consul_of(call);
+    bool zipped = wants_gzip(q) && x->zipped.len;
+    if (x->answer->status == err_http(ERR_ANSWER_TOO_LARGE))
+        admit_count_refusal(call);
+    if (x->answer->status == 200)
+        respond(q, zipped ? x->zipped : result->body, zipped, false, x->index);
+    else
+        consul_respond(call, x->answer);
+}
+
+static void start_worker(struct consul_query *q, const struct catalog *c, struct span key)
+{
+    struct node *n = q->owner->node;
+    struct arena *arena = &q->owner->arena;
+    struct consul_view view = consul_view_for_query(q, c);
+    struct list_encoder *x = ARENA_NEW(arena, struct list_encoder);
+    *x = (struct list_encoder){ .encoder = { .encode = encode_list, .close = close_list_encoder },
+                                .api = n->state.consul,
+                                .snapshot = consul_snapshot_create(&q->call, &view, arena),
+                                .bytes_max = call_response_bytes_max(n),
+                                .response = ARENA_NEW(arena, struct worker_response),
+                                .answer = ARENA_NEW(arena, struct http_answer),
+                                .key = arena_copy(arena, key),
+                                .index = consul_compute_response_index(&q->call, c) };
+    CHECK(!x->api->encoding);
+    x->api->encoding = true;
+    x->api->encoding_is_outdated = false;
+    call_run_cached_response_encoder(q->owner, &x->encoder, store_list, on_list_encoded, x);
+}
+
+/* Sends the cached list if it is recent enough. Otherwise starts the worker thread, or waits while
+ * that is busy. */
+static void respond_with_large_list(struct call_request *request)
+{
+    struct consul_query *q = request->context;
+    struct node *n = q->owner->node;
+    struct buf key;
+    buf_open(&key, &n->alloc);
+    write_cache_key(q, &key);
+    const struct response_cache_entry *s =
+        response_cache_find_entry(&n->state.consul->large_lists, buf_all(&key));
+    if (s && s->state[0] >= q->min_list_index) {
+        bool zipped = wants_gzip(q) && s->zipped.len;
+        respond(q, buf_all(zipped ? &s->zipped : &s->body), zipped, true, s->state[0]);
+    } else if (!registry_catalog(n)) {
+        consul_respond_error(q->owner, ERR_UNHEALTHY);
+    } else if (n->state.consul->encoding) {
+        call_suspend(request, LIST_RETRY_MS);
+    } else {
+        start_worker(q, registry_catalog(n), buf_all(&key));
+    }
+    buf_close(&key);
+}
+
+/* From here on the query only waits for its list. A blocking query must not block again. */
+static void begin_large_list(struct consul_query *q, uint64_t index)
+{
+    static const struct call_ops ops = { .run = respond_with_large_list };
+    CHECK(!q->topic);
+    q->min_list_index = index;
+    q->request.ops = &ops;
+    respond_with_large_list(&q->request);
+}
+
+/* ---- all catalog queries ---- */
+
+void consul_respond_from_catalog(struct consul_query *q, const struct catalog *c)
 {
     struct node *n = q->owner->node;
     struct response_cache *all = &n->state.consul->shares;
@@ -30,22 +176,26 @@ void consul_get_or_build_response(struct consul_query *q, const struct catalog *
     uint64_t state[2] = { consul_compute_response_index(&q->call, c),
                           list ? (uint64_t)catalog_node_list_revision(c, q->call.name_space) : 0 };
     struct buf question;
-    bool old;
+    bool miss;
     buf_open(&question, &n->alloc);
     write_cache_key(q, &question);
     struct response_cache_entry *s =
-        response_cache_find_or_create_entry(all, &n->alloc, buf_all(&question), state, &old);
+        response_cache_find_or_create_entry(all, &n->alloc, buf_all(&question), state, &miss);
     buf_close(&question);
-    if (old)
-        consul_encode_catalog_response(q, c, &s->body, out);
-    if (old && out->status != 200) {
+    if (miss && consul_list_is_large(&q->call, c) && c == registry_catalog(n)) {
         response_cache_abandon_entry(all, s);
-        *gzipped = false;
+        begin_large_list(q, state[0]);
         return;
     }
-    *gzipped = response_cache_finish_and_gzip_entry(all, s, q->zips && !q->call.pretty);
-    *out = (struct http_answer){ .status = 200, .body = buf_all(*gzipped ? &s->zipped : &s->body) };
-    http_answer_add_header(out, "content-type", SPAN("application/json"));
-    if (q->call.cached)
-        http_answer_add_header(out, "x-cache", old ? SPAN("MISS") : SPAN("HIT"));
+    if (miss) {
+        struct http_answer a;
+        consul_encode_catalog_response(q, c, &s->body, &a);
+        if (a.status != 200) {
+            response_cache_abandon_entry(all, s);
+            consul_respond(q->owner, &a);
+            return;
+        }
+    }
+    bool zipped = response_cache_finish_and_gzip_entry(all, s, wants_gzip(q));
+    respond(q, buf_all(zipped ? &s->zipped : &s->body), zipped, !miss, state[0]);
 }

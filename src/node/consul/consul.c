@@ -134,20 +134,25 @@ static size_t members_of(struct node *n, struct consul_member *out, size_t *self
     return count;
 }
 
+struct consul_view consul_view_for_query(struct consul_query *q, const struct catalog *c)
+{
+    return (struct consul_view){ .catalog = c,
+                                 .agent = q->agent,
+                                 .datacenter = datacenter_of(q),
+                                 .regions = registry_remote_catalogs(q->owner->node),
+                                 .may_read = !q->request.auth_enabled ? NULL : may_read,
+                                 .may_read_record = may_read_record,
+                                 .charge = consul_reserve_memory,
+                                 .context = q };
+}
+
 void consul_encode_catalog_response(struct consul_query *q, const struct catalog *c,
                                     struct buf *body, struct http_answer *out)
 {
     struct node *n = q->owner->node;
     struct consul_member members[RAFT_MEMBERS_MAX];
-    struct consul_view view = { .catalog = c,
-                                .agent = q->agent,
-                                .datacenter = datacenter_of(q),
-                                .regions = registry_remote_catalogs(n),
-                                .members = members,
-                                .may_read = !q->request.auth_enabled ? NULL : may_read,
-                                .may_read_record = may_read_record,
-                                .charge = consul_reserve_memory,
-                                .context = q };
+    struct consul_view view = consul_view_for_query(q, c);
+    view.members = members;
     view.n_members = members_of(n, members, &view.self);
     consul_build_read_response(&q->call, &view, body, &q->owner->arena, out);
 }
@@ -181,22 +186,6 @@ void consul_add_meta_headers(struct consul_query *q, uint64_t index, struct http
 static uint64_t index_for_client(const struct consul_query *q, const struct catalog *c)
 {
     return consul_keep_index_monotonic(consul_compute_response_index(&q->call, c), q->call.index);
-}
-
-static void respond_from_catalog(struct consul_query *q, const struct catalog *c)
-{
-    struct http_answer a;
-    bool zipped = false;
-    consul_get_or_build_response(q, c, &a, &zipped);
-    if (a.status != 200) {
-        consul_respond(q->owner, &a);
-        return;
-    }
-    http_answer_add_header(&a, "vary", SPAN("accept-encoding"));
-    if (zipped)
-        http_answer_add_header(&a, "content-encoding", SPAN("gzip"));
-    consul_add_meta_headers(q, index_for_client(q, c), &a);
-    consul_respond(q->owner, &a);
 }
 
 /* ---- blocking queries ---- */
@@ -233,7 +222,7 @@ static void read_catalog(struct consul_query *q, const struct catalog *c)
     if (behind)
         wait_ms = consul_remaining_wait_for_client_index_ms(q);
     if (!q->call.blocks || q->request.timed_out || (behind ? wait_ms <= 0 : index != q->call.index))
-        respond_from_catalog(q, c);
+        consul_respond_from_catalog(q, c);
     else
         wait_for_change(q, wait_ms);
 }
@@ -814,7 +803,7 @@ const struct subsystem consul_subsystem = { .name = "consul",
                                             .changed = changed,
                                             .ours_alone = true,
                                             .catalog = consul_wake_affected_queries,
-                                            .dropped = consul_cache_clear,
+                                            .dropped = consul_cache_on_state_dropped,
                                             .installed = installed,
                                             .iteration = turn,
                                             .tick = tick,

@@ -50,6 +50,9 @@ struct consul_query {
     /* Hashes of the caller's permissions (auth_permissions_stamp), taken when the query began to
      * wait and when it was last checked. They reveal a change of permissions. */
     uint64_t first_permissions, last_permissions;
+    /* For a large list: the catalog's index when the query became ready to respond. Any list with
+     * this or a higher index may be sent. */
+    uint64_t min_list_index;
     struct consul_registration *entering;
     /* The remaining fields are used by key, session and event requests. */
     /* Total size of the results from earlier attempts at this write. They stay in the call's arena,
@@ -149,11 +152,11 @@ bool consul_resume_blocking_queries_step(struct node *n);
 
 /* ---- cache.c ---- */
 
-/* Builds the response to a catalog query, or reuses a cached one. Sets *gzipped if the body is
- * gzipped, which happens if the client accepts that and the size makes it worthwhile. */
-void consul_get_or_build_response(struct consul_query *q, const struct catalog *c,
-                                  struct http_answer *out, bool *gzipped);
+/* Responds to a catalog query from the cache, or builds the response first. A worker thread writes
+ * a large list, and the query is then answered later. */
+void consul_respond_from_catalog(struct consul_query *q, const struct catalog *c);
 void consul_cache_clear(struct node *n);
+void consul_cache_on_state_dropped(struct node *n);
 
 /* ---- consul.c ---- */
 
@@ -174,10 +177,19 @@ struct consul_api {
     struct prng prng; /* jitter for wait times, and the choice of event slots */
     struct consul_blocking_queries waits;
     struct response_cache shares;
+    /* The lists that a worker thread has written. An outdated one stays until it is replaced,
+     * because it still serves the queries that arrived before the catalog changed. */
+    struct response_cache large_lists;
+    /* True while a worker thread writes a list. It writes one at a time, which limits the memory
+     * for copies of the catalog. */
+    bool encoding;
+    bool encoding_is_outdated; /* A checkpoint has replaced the state that is being listed. */
     struct consul_sessions sessions;
     struct consul_session_checks session_checks;
 };
 
+/* Returns the catalog as the caller may see it, without the cluster's members. */
+struct consul_view consul_view_for_query(struct consul_query *q, const struct catalog *c);
 /* Encodes the part of the catalog that the caller may read. `body` must be open. */
 void consul_encode_catalog_response(struct consul_query *q, const struct catalog *c,
                                     struct buf *body, struct http_answer *out);

@@ -144,8 +144,9 @@ struct list_encoder {
     struct span head; /* the part that the core thread has written */
     struct eureka_remainder remainder;
     size_t bytes_max;
-    struct span *zipped; /* receives the compressed body, which is valid as long as the result */
-    struct span key;     /* with `state`, identifies the list in the cache */
+    struct worker_response *response; /* written by the worker thread */
+    struct span zipped;               /* the compressed body; valid as long as the result */
+    struct span key;                  /* with `state`, identifies the list in the cache */
     uint64_t state[2];
     int64_t began_us;
 };
@@ -153,21 +154,14 @@ struct list_encoder {
 static struct encoded encode_list(const struct encoder *e, size_t budget, struct arena *arena)
 {
     const struct list_encoder *x = (const struct list_encoder *)e;
-    struct buf b;
-    buf_open(&b, arena->alloc);
-    buf_span(&b, x->head);
+    struct buf *body = &x->response->body;
+    buf_open(body, arena->alloc);
+    buf_span(body, x->head);
     if (!eureka_finish_list(x->call, &x->remainder, budget < x->bytes_max ? budget : x->bytes_max,
-                            &b)) {
-        buf_close(&b);
+                            body))
         return (struct encoded){ .err = ERR_ANSWER_TOO_LARGE };
-    }
-    struct span body = arena_take(arena, &b);
-    if (body.len <= GZIP_BYTES_MAX) {
-        buf_open(&b, arena->alloc);
-        gzip_compress(body, &b);
-        *x->zipped = arena_take(arena, &b);
-    }
-    return (struct encoded){ .body = body };
+    worker_response_gzip(x->response);
+    return (struct encoded){ .body = buf_all(body) };
 }
 
 static void close_list_encoder(struct encoder *e)
@@ -175,26 +169,28 @@ static void close_list_encoder(struct encoder *e)
     struct list_encoder *x = (struct list_encoder *)e;
     CHECK(x->api->encoding == x);
     x->api->encoding = NULL;
+    worker_response_close(x->response);
+}
+
+static void store_list(struct node *n, void *context, const struct encoded *result)
+{
+    struct list_encoder *x = context;
+    x->zipped = buf_all(&x->response->zipped);
+    if (result->err != ERR_OK || x->api->encoding_is_outdated)
+        return;
+    response_cache_adopt(&x->api->shares, &n->alloc, x->key, x->state, x->response);
+    freeze_list_revision(n, x->began_us);
 }
 
 static void on_list_encoded(struct call *call, void *context, const struct encoded *result)
 {
     const struct list_encoder *x = context;
-    bool miss;
-    enum err e =
-        result->err != ERR_OK ? result->err : call_reserve_response_memory(call, result->body.len);
-    if (e != ERR_OK) {
-        eureka_refuse(eureka_of(call), e, NULL);
-        return;
-    }
-    struct response_cache_entry *s = response_cache_find_or_create_entry(
-        &x->api->shares, &call->node->alloc, x->key, x->state, &miss);
-    if (miss) {
-        buf_span(&s->body, result->body);
-        buf_span(&s->zipped, *x->zipped);
-    }
-    freeze_list_revision(call->node, x->began_us);
-    commit_and_respond(eureka_of(call), s);
+    struct eureka_query *q = eureka_of(call);
+    bool zipped = q->zips && x->zipped.len;
+    if (result->err != ERR_OK)
+        eureka_refuse(q, result->err, NULL);
+    else
+        respond(q, zipped ? x->zipped : result->body, zipped);
 }
 
 /* Takes the written part of the list out of the cache entry `s`, and starts the worker thread. */
@@ -204,22 +200,21 @@ static void finish_on_worker(struct eureka_query *q, struct response_cache_entry
     struct node *n = q->owner->node;
     struct arena *arena = &q->owner->arena;
     struct list_encoder *x = ARENA_NEW(arena, struct list_encoder);
-    *x = (struct list_encoder){ .encoder = { .encode = encode_list,
-                                             .close = close_list_encoder,
-                                             .input_bytes = s->body.len + remainder->bytes },
+    *x = (struct list_encoder){ .encoder = { .encode = encode_list, .close = close_list_encoder },
                                 .api = n->state.eureka,
                                 .call = &q->call,
                                 .head = arena_copy(arena, buf_all(&s->body)),
                                 .remainder = *remainder,
                                 .bytes_max = call_response_bytes_max(n),
-                                .zipped = ARENA_NEW(arena, struct span),
+                                .response = ARENA_NEW(arena, struct worker_response),
                                 .key = arena_copy(arena, buf_all(&s->question)),
                                 .state = { s->state[0], s->state[1] },
                                 .began_us = began_us };
     response_cache_abandon_entry(&x->api->shares, s);
     CHECK(!x->api->encoding);
     x->api->encoding = x;
-    call_run_response_encoder(q->owner, &x->encoder, on_list_encoded, x);
+    x->api->encoding_is_outdated = false;
+    call_run_cached_response_encoder(q->owner, &x->encoder, store_list, on_list_encoded, x);
 }
 
 /* Handles a cache miss: writes the list into the entry `s`, or leaves it to the worker thread.
@@ -367,6 +362,7 @@ static void reset_cache(struct node *n)
 {
     struct eureka_api *d = n->state.eureka;
     response_cache_clear(&d->shares);
+    d->encoding_is_outdated = true;
     d->n_marks = 0;
     d->until_ms = 0;
 }

@@ -90,9 +90,66 @@ void response_cache_abandon_entry(struct response_cache *cache, struct response_
 bool response_cache_finish_and_gzip_entry(struct response_cache *cache,
                                           struct response_cache_entry *entry, bool zips)
 {
-    bool zipped = zips && entry->body.len >= GZIP_BYTES_MIN && entry->body.len <= GZIP_BYTES_MAX;
-    if (zipped && !entry->zipped.len)
+    if (zips && !entry->zipped.len && entry->body.len >= GZIP_BYTES_MIN &&
+        entry->body.len <= GZIP_BYTES_MAX)
         gzip_compress(buf_all(&entry->body), &entry->zipped);
     cache->bytes += size_of(entry);
-    return zipped;
+    return zips && entry->zipped.len;
+}
+
+const struct response_cache_entry *response_cache_find_entry(const struct response_cache *cache,
+                                                             struct span key)
+{
+    for (size_t i = 0; i < CACHED_RESPONSES_MAX; i++)
+        if (cache->items[i].used && span_equal(buf_all(&cache->items[i].question), key))
+            return &cache->items[i];
+    return NULL;
+}
+
+/* ---- responses from worker threads ---- */
+
+void worker_response_gzip(struct worker_response *r)
+{
+    struct buf all;
+    buf_open(&r->zipped, r->body.alloc);
+    if (r->body.len < GZIP_BYTES_MIN)
+        return;
+    /* gzip_compress allocates for the worst case, which the cache should not keep. */
+    buf_open(&all, r->body.alloc);
+    gzip_compress(buf_all(&r->body), &all);
+    buf_span(&r->zipped, buf_all(&all));
+    buf_close(&all);
+}
+
+void worker_response_close(struct worker_response *r)
+{
+    if (r->body.alloc)
+        buf_close(&r->body);
+    if (r->zipped.alloc)
+        buf_close(&r->zipped);
+}
+
+/* Replaces the memory of `to` with that of `from`, without copying it. Both allocators must come
+ * from alloc_heap, and no other thread may be using them. */
+static void move_buffer(struct buf *from, struct buf *to)
+{
+    struct alloc *alloc = to->alloc;
+    CHECK(from->alloc->resize == alloc->resize && from->alloc->used >= from->cap);
+    buf_close(to);
+    *to = *from;
+    to->alloc = alloc;
+    alloc->used += from->cap;
+    from->alloc->used -= from->cap;
+    buf_open(from, from->alloc);
+}
+
+void response_cache_adopt(struct response_cache *cache, struct alloc *alloc, struct span key,
+                          const uint64_t version[2], struct worker_response *r)
+{
+    bool miss;
+    struct response_cache_entry *s =
+        response_cache_find_or_create_entry(cache, alloc, key, version, &miss);
+    move_buffer(&r->body, &s->body);
+    move_buffer(&r->zipped, &s->zipped);
+    cache->bytes += size_of(s);
 }

@@ -9,7 +9,7 @@ enum {
     /* total size of the cached responses, apart from the largest */
     RESPONSE_CACHE_BYTES = 32 << 20,
     GZIP_BYTES_MIN = 1400,     /* smallest response that is compressed */
-    GZIP_BYTES_MAX = 16 << 20, /* largest response that is compressed */
+    GZIP_BYTES_MAX = 16 << 20, /* largest response that the core thread compresses */
 };
 
 struct response_cache_entry {
@@ -38,3 +38,18 @@ bool response_cache_finish_and_gzip_entry(struct response_cache *cache,
 /* Called instead of response_cache_finish_and_gzip_entry if the response could not be written. */
 void response_cache_abandon_entry(struct response_cache *cache, struct response_cache_entry *entry);
 void response_cache_clear(struct response_cache *cache);
+/* Returns the entry for `key`, whatever its version, or NULL. */
+const struct response_cache_entry *response_cache_find_entry(const struct response_cache *cache,
+                                                             struct span key);
+
+/* A response that a worker thread writes for the cache. It must start zeroed. */
+struct worker_response {
+    struct buf body, zipped; /* `zipped` stays empty if the body is too small to compress */
+};
+/* Compresses the finished body. Called on the worker thread. */
+void worker_response_gzip(struct worker_response *r);
+void worker_response_close(struct worker_response *r);
+/* Moves the buffers of `r` into the cache, without copying their bytes. Spans of them stay valid
+ * until the cache is changed again. */
+void response_cache_adopt(struct response_cache *cache, struct alloc *alloc, struct span key,
+                          const uint64_t version[2], struct worker_response *r);

@@ -1,0 +1,20 @@
+/* snapshot: writes a list of the whole catalog from a copy, so that a worker thread can do it.
+ * The lists are health/state, catalog/nodes, and catalog/services with ?filter or ?node-meta. */
+#pragma once
+#include "api/consul/consul.h"
+
+/* A list is large if it has to examine more than this many instances or nodes. */
+enum { CONSUL_LARGE_LIST_ITEMS = 4096 };
+
+struct consul_snapshot;
+
+/* True if the request is for one of these lists, and the list is large. */
+bool consul_list_is_large(const struct consul_call *c, const struct catalog *catalog);
+/* Copies the request, and the part of the catalog that the caller may read, into the arena. */
+const struct consul_snapshot *consul_snapshot_create(const struct consul_call *c,
+                                                     const struct consul_view *view,
+                                                     struct arena *arena);
+/* Writes the response that consul_build_read_response would have written when the snapshot was
+ * taken. A body above bytes_max is refused. This function may run on any thread. */
+void consul_snapshot_write(const struct consul_snapshot *s, size_t bytes_max, struct buf *body,
+                           struct arena *arena, struct http_answer *out);

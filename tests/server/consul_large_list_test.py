@@ -1,0 +1,154 @@
+"""Consul's lists of a large catalog, which a worker thread writes from a copy."""
+import concurrent.futures
+import gzip
+import http.client
+import json
+import pathlib
+import socket
+import unittest
+import urllib.parse
+from typing import Any
+
+import pytest
+
+from lib.node import Node, confman_only
+from lib.protocols import add_listeners, b64
+
+FILLERS = 4100  # more than CONSUL_LARGE_LIST_ITEMS
+LISTS = ["health/state/any", "health/state/critical", "health/state/any?node-meta=rack:r1",
+         "health/state/any?filter=" + urllib.parse.quote('ServiceName matches "^w.b$"'),
+         "catalog/nodes", "catalog/nodes?node-meta=rack:r1",
+         "catalog/nodes?filter=" + urllib.parse.quote("Meta.rack == r0"),
+         "catalog/services?node-meta=rack:r1",
+         "catalog/services?filter=" + urllib.parse.quote("ServicePort == 81")]
+
+
+def without_fillers(body: bytes) -> Any:
+    items = json.loads(body)
+    if isinstance(items, dict):
+        return {name: tags for name, tags in items.items() if name != "filler"}
+    return [item for item in items if not item["Node"].startswith("filler")]
+
+
+@confman_only
+@pytest.mark.check
+@pytest.mark.races
+class ConsulLargeListTest(unittest.TestCase):
+    def start(self, *args: str) -> None:
+        node: Any = Node(args=list(args))
+        add_listeners(node)
+        self.node = self.enterContext(node)
+        self.key = ""
+
+    def request(self, path: str, body: object = None, method: str = "", key: str = "",
+                api: str = "consul", encoding: str = "identity") -> tuple[int, bytes, int]:
+        """Returns the status, the body and X-Consul-Index."""
+        link = http.client.HTTPConnection("127.0.0.1", self.node.ports[api], timeout=120)
+        headers = {"Content-Type": "application/json", "Accept-Encoding": encoding}
+        if key or self.key:
+            headers["Authorization"] = "Bearer " + (key or self.key)
+        link.request(method or ("GET" if body is None else "PUT"),
+                     path if path.startswith("/") else "/v1/" + path,
+                     None if body is None else json.dumps(body), headers)
+        response = link.getresponse()
+        data = response.read()
+        link.close()
+        return response.status, data, int(response.getheader("X-Consul-Index", "0"))
+
+    def ok(self, path: str, body: object = None, **options: str) -> bytes:
+        status, data, _ = self.request(path, body, **options)
+        self.assertLess(status, 300, (path, data[:300]))
+        return data
+
+    def add_filler(self, number: int) -> None:
+        self.ok("catalog/register", dict(
+            Node=f"filler{number}", Address="192.0.2.1", Service=dict(Service="filler", Port=1),
+            Check=dict(CheckID="c", Name="c", ServiceID="filler", Status="passing")))
+
+    def fill(self) -> None:
+        with concurrent.futures.ThreadPoolExecutor(8) as pool:
+            list(pool.map(self.add_filler, range(FILLERS)))
+
+    def register_samples(self) -> None:
+        for i, service in enumerate(("web", "db", "web", "Db")):
+            self.ok("catalog/register", dict(
+                Node=f"n{i}", Address=f"192.0.2.{i + 2}", NodeMeta=dict(rack=f"r{i % 2}"),
+                Service=dict(Service=service, ID="i", Port=80 + i // 2, Tags=["t", f"t{i}"]),
+                Checks=[dict(CheckID="host", Name="host", Status="warning"),
+                        dict(CheckID="own", Name="own", ServiceID="i", Output=f"output {i}",
+                             Status="critical" if i else "passing")]))
+        for service in "web", "db":
+            self.ok("agent/service/register", dict(Name=service, Port=81, Check=dict(TTL="1h")))
+        self.ok("agent/check/pass/service:db?note=fine", method="PUT")
+        self.ok("agent/service/maintenance/web?enable=true&reason=work", method="PUT")
+
+    def enable_auth(self) -> list[str]:
+        """Returns the keys of root, of a reader of one service, and of a reader of all nodes."""
+        rest = dict(api="rest")
+        for role, prefix in dict(web="web/", nodes="/").items():
+            start = "confman/service/default/" + prefix
+            self.ok("roles/" + role, {}, **rest)
+            self.ok("/v3/auth/role/grant", dict(name=role, perm=dict(
+                key=b64(start), range_end=b64(start[:-1] + "0"))), method="POST", **rest)
+        self.ok("users/root", dict(roles=["root"]), **rest)
+        keys = []
+        for name in "root", "web", "nodes":
+            self.ok("service-accounts/" + name, dict(roles=[name]), **rest)
+            keys.append(json.loads(self.ok(f"service-accounts/{name}?action=key", {},
+                                           method="POST", **rest))["key"])
+        self.ok("/v3/auth/enable", {}, method="POST", **rest)
+        self.key = keys[0]
+        return keys
+
+    def has_worker(self) -> bool:
+        threads = pathlib.Path(f"/proc/{self.node.process.pid}/task").glob("*/comm")
+        return "confman-encode\n" in [name.read_text() for name in threads]
+
+    def test_a_worker_thread_writes_the_same_lists_as_the_core_thread(self) -> None:
+        self.start()
+        self.register_samples()
+        keys = self.enable_auth()
+        small = {(path, key): self.ok(path, key=key) for path in LISTS for key in keys}
+        self.assertEqual(len({small[LISTS[0], key] for key in keys}), len(keys))
+        self.assertFalse(self.has_worker())
+        self.fill()
+        for (path, key), expected in small.items():
+            self.assertEqual(without_fillers(self.ok(path, key=key)), json.loads(expected), path)
+        self.assertTrue(self.has_worker())
+        self.assertEqual(self.ok(LISTS[0], key=keys[1]), small[LISTS[0], keys[1]])
+        plain = self.ok(LISTS[0])
+        self.assertEqual(plain.count(b'"ServiceName":"filler"'), FILLERS)
+        self.assertEqual(gzip.decompress(self.ok(LISTS[0], encoding="gzip")), plain)
+        self.assertEqual(json.loads(self.ok(LISTS[0] + "?pretty")), json.loads(plain))
+
+    def test_concurrent_lists_include_earlier_writes_and_match_their_index(self) -> None:
+        def write_and_list(number: int) -> tuple[int, int]:
+            self.add_filler(number)
+            status, body, index = self.request("health/state/any")
+            self.assertEqual(status, 200)
+            self.assertIn(b'"Node":"filler%d"' % number, body)
+            return index, len(body)
+
+        self.start()
+        self.fill()
+        with socket.create_connection(("127.0.0.1", self.node.ports["consul"])) as leaves:
+            leaves.sendall(b"GET /v1/catalog/nodes HTTP/1.1\r\nHost: localhost\r\n\r\n")
+            self.ok("status/leader")
+        with concurrent.futures.ThreadPoolExecutor(8) as pool:
+            seen = set(pool.map(write_and_list, range(FILLERS, FILLERS + 32)))
+            self.assertEqual(len(seen), len(dict(seen)))
+            last = self.request("health/state/any")[2]
+            blocked = [pool.submit(self.request, f"health/state/any?index={last}&wait=100s")
+                       for _ in range(4)]
+            self.ok("catalog/register", dict(Node="new", Address="192.0.2.9",
+                                             Check=dict(CheckID="c", Name="c")))
+            for future in blocked:
+                status, _, index = future.result()
+                self.assertEqual(status, 200)
+                self.assertGreater(index, last)
+
+    def test_the_response_limit_counts_the_list_and_not_the_copy(self) -> None:
+        self.start("--answer-bytes-max", "200000")
+        self.fill()
+        self.assertEqual(self.request("health/state/any")[0], 413)
+        self.assertEqual(self.ok("health/state/critical"), b"[]")
