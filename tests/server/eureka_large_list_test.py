@@ -5,6 +5,7 @@ import http.client
 import json
 import pathlib
 import socket
+import struct
 import unittest
 
 import pytest
@@ -38,6 +39,16 @@ def register(node: Node, number: int) -> None:
 def fill(node: Node) -> None:
     for number in range(INSTANCES):
         register(node, number)
+
+
+def request_list_and_leave(node: Node) -> None:
+    host, port = node.endpoint.split(":")
+    with socket.create_connection((host, int(port))) as link:
+        # Close with a reset, since a client that has only closed its sending side may still read.
+        link.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        link.sendall(b"GET /eureka/apps HTTP/1.1\r\nHost: localhost\r\n"
+                     b"Accept: application/json\r\n\r\n")
+        assert request(node, "GET", "instances/h0:app0:8080")[0] == 200
 
 
 def count_instances(body: bytes) -> int:
@@ -83,12 +94,19 @@ class EurekaLargeListTest(unittest.TestCase):
     def test_a_client_that_disconnects_does_not_hold_up_the_others(self) -> None:
         with Node() as node:
             fill(node)
-            host, port = node.endpoint.split(":")
-            with socket.create_connection((host, int(port))) as link:
-                link.sendall(b"GET /eureka/apps HTTP/1.1\r\nHost: localhost\r\n"
-                             b"Accept: application/json\r\n\r\n")
-                self.assertEqual(request(node, "GET", "instances/h0:app0:8080")[0], 200)
+            request_list_and_leave(node)
             self.assertEqual(count_instances(request(node, "GET", "apps")[1]), INSTANCES)
+
+    def test_a_retry_gets_the_list_that_was_written_for_a_client_that_left(self) -> None:
+        def retry_gets_the_first_list() -> bool:
+            with Node() as node:
+                fill(node)
+                request_list_and_leave(node)
+                register(node, INSTANCES)
+                return count_instances(request(node, "GET", "apps")[1]) == INSTANCES
+
+        # On a stalled machine the cached list can expire before the retry.
+        self.assertTrue(any(retry_gets_the_first_list() for _ in range(3)))
 
     def test_a_list_above_the_response_limit_is_refused(self) -> None:
         with Node(args=["--answer-bytes-max", str(12 << 20)]) as node:
@@ -99,4 +117,5 @@ class EurekaLargeListTest(unittest.TestCase):
                 self.assertEqual(request(node, "POST", "apps/z", body)[0], 204)
             status, text = request(node, "GET", "apps", accept="application/xml")
             self.assertEqual((status, json.loads(text)["code"]), (413, "answer_too_large"))
+            self.assertIn("request one application", json.loads(text)["detail"])
             self.assertEqual(count_instances(request(node, "GET", "apps")[1]), INSTANCES + 40)

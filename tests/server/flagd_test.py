@@ -243,6 +243,7 @@ class FlagdTest(ServerTest):
         with self.assertRaises(grpc.RpcError) as caught:
             next(self.sync("SyncFlags", pb.SyncFlagsResponse))
         self.assertEqual(caught.exception.code().name, "RESOURCE_EXHAUSTED")
+        self.assertIn("resolve single flags", caught.exception.details())
 
 
 @unittest.skipIf(target() != "confman", "a door that only confman has")

@@ -357,9 +357,19 @@ void flagd_value(struct flagset *set, size_t i, struct flag_context *c, struct a
     pb_resolve_all_response_encode(&m, out);
 }
 
+const char *flagd_error_text(enum err e)
+{
+    if (e == ERR_ANSWER_TOO_LARGE)
+        return "the environment has too many flags, or they are too large, to send at once; "
+               "resolve single flags with the RPC resolver, or split the flags among environments";
+    if (e == ERR_ANSWERS_FULL)
+        return "the server is sending too many large responses; try again later";
+    return err_text(e);
+}
+
 int flagd_too_much(const char **text)
 {
-    return refuse(text, TOO_MUCH, err_text(ERR_ANSWER_TOO_LARGE));
+    return refuse(text, TOO_MUCH, flagd_error_text(ERR_ANSWER_TOO_LARGE));
 }
 
 static int respond_all(const struct answering *a, struct flagset *set, struct flag_context *c)
@@ -378,7 +388,7 @@ static int respond_document(const struct answering *a, enum flagset_hash hash, s
 {
     struct pb_fetch_all_flags_response m;
     if (flagset_document(set, hash, &m.flag_configuration) != ERR_OK)
-        return refuse(a->text, TOO_MUCH, err_text(ERR_ANSWER_TOO_LARGE));
+        return flagd_too_much(a->text);
     pb_fetch_all_flags_response_encode(&m, a->out);
     return FINE;
 }

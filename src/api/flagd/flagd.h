@@ -79,6 +79,8 @@ void flagd_value(struct flagset *set, size_t i, struct flag_context *c, struct a
                  struct buf *out);
 /* The code for one that is larger than FLAGD_ANSWER_MAX, or of more flags than are kept. */
 int flagd_too_much(const char **text);
+/* Like err_text, but never advises paging, which flagd's API does not have. */
+const char *flagd_error_text(enum err e);
 
 /* ---- streams ---- */
 

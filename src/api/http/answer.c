@@ -99,6 +99,12 @@ void http_build_eureka_error(enum err e, const char *detail, struct arena *arena
 {
     struct buf b;
     struct jsonw w;
+    /* The usual texts of these two errors advise paging, which Eureka's API does not have. */
+    if (!detail && e == ERR_ANSWER_TOO_LARGE)
+        detail = "the response is larger than the server sends at once; request one application, "
+                 "VIP address or instance, or raise the server's --answer-bytes-max";
+    if (!detail && e == ERR_ANSWERS_FULL)
+        detail = "the server is sending too many large responses; try again later";
     begin_problem(&w, &b, e, arena);
     jsonw_put_string(&w, "detail", detail ? detail : err_text(e));
     http_finish_error_response(&w, &b, e, detail, arena, out);

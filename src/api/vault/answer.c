@@ -101,6 +101,11 @@ void vault_problem(enum err e, const char *detail, struct arena *arena, struct h
         { ERR_AUTH_FAILED, 400, "invalid username or password" },
         { ERR_METHOD_NOT_ALLOWED, 405, VAULT_ONE_ERROR("unsupported operation") },
         { ERR_BODY_NOT_JSON, 400, "failed to parse JSON input" },
+        /* The usual texts of these two errors advise paging, which Vault's API does not have. */
+        { ERR_ANSWER_TOO_LARGE, 413,
+          "the response is larger than the server sends at once; request less" },
+        { ERR_ANSWERS_FULL, 503,
+          "the server is sending too many large responses; try again later" },
     };
     int status = err_http(e);
     const char *text = err_text(e);
