@@ -482,6 +482,8 @@ void call_end(struct call *call, enum err e)
         return;
     if (call->method) {
         int code = e == ERR_OK ? 0 : etcd_status(e, &text);
+        if (e != ERR_OK && call_flagd(call))
+            text = flagd_error_text(e);
         call_count_refusal(call->node, e);
         if (e != ERR_OK)
             call_audit_refusal(call, e);
