@@ -502,6 +502,14 @@ class DiscoveryTest(Base):
         register("shop", 403, **taken)
         register("shop", vipAddress="neutral")
 
+        # A secure address is checked even if the plain one is only the service's own name.
+        register("shop", vipAddress="shop")
+        register("shop", vipAddress="SHOP", secureVipAddress="late")
+        self.assertEqual(list(listed("svips/late")), ["shop"])
+        self.user("late", services("late"))
+        register("late")
+        self.assertEqual(listed("svips/late"), {})
+
 
 class DraftVerbsTest(Base):
     def test_a_verb_in_another_environment_does_not_count(self):

@@ -40,6 +40,8 @@ static bool has_many_nodes(const struct catalog *catalog, struct span ns)
 
 bool consul_list_is_large(const struct consul_call *c, const struct catalog *catalog)
 {
+    if (catalog_count_instances(catalog) <= CONSUL_LARGE_LIST_ITEMS)
+        return false;
     if (c->op == CONSUL_HEALTH_STATE)
         return has_many_instances(catalog, c->name_space) || has_many_nodes(catalog, c->name_space);
     if (c->op == CONSUL_CATALOG_NODES)

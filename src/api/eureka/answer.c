@@ -319,7 +319,7 @@ static bool is_foreign_vip(struct response_writer *t, const struct catalog_insta
  * because there is no user whose permissions could be checked. */
 static bool needs_vip_check(const struct response_writer *t, const struct catalog_instance *i)
 {
-    return t->view->may_join && kv_author(t->view->kv, i->record).len;
+    return t->view->may_join && !i->has_only_service_name && kv_author(t->view->kv, i->record).len;
 }
 
 static bool is_lookup_by_vip(const struct eureka_call *c)

@@ -186,6 +186,7 @@ static void free_instance(struct catalog *c, struct catalog_instance *i)
 {
     catalog_free_check_timers(c, i);
     catalog_tags_release(c, i->tags);
+    c->n_instances -= i->record != NULL;
     mem_free(c->alloc, i, sizeof(*i) + i->id_len);
 }
 
@@ -212,6 +213,24 @@ void catalog_instance_remove(struct catalog *c, struct catalog_instance *i)
     }
     catalog_free_agent_if_unused(c, a);
     free_instance(c, i);
+}
+
+/* Returns false for a service whose key has an escaped byte, because a comma or a space in its name
+ * would have another meaning in a list of VIP addresses. */
+static bool has_only_service_name(const struct catalog_service *s, const struct catalog_record *r)
+{
+    if (catalog_compare_ignoring_case(r->name, s->key) != 0)
+        return false;
+    for (size_t k = 0; k < s->key.len; k++)
+        if (!catalog_is_unescaped_byte(s->key.data[k]))
+            return false;
+    for (size_t k = 0; k < r->n_more; k++) {
+        const struct catalog_pair *p = &r->more[k];
+        if ((span_is(p->name, "vipAddress") || span_is(p->name, "secureVipAddress")) &&
+            catalog_compare_ignoring_case(p->value, s->key) != 0)
+            return false;
+    }
+    return true;
 }
 
 /* Updates the instance's cached fields, timers and indexes from its record `r`. Returns true if its
@@ -299,6 +318,7 @@ static void set_instance(struct catalog *c, const struct catalog_key_parts *p,
         catalog_unindex_checks(c, i);
     bool heard = c->ready && !c->replays && i->record != l->record;
     bool had_record = i->record != NULL;
+    c->n_instances += !had_record;
     i->record = l->record;
     i->health = l->health;
     i->maintenance = l->maintenance;
@@ -308,6 +328,7 @@ static void set_instance(struct catalog *c, const struct catalog_key_parts *p,
         catalog_agent_set_address(a, r);
         return;
     }
+    i->has_only_service_name = has_only_service_name(s, r);
     bool was_hidden = !fresh && i->hidden;
     place_instance(c, i, s, fresh, h.hidden);
     /* Invalidate the service list hash only if it may change, because recomputing it visits all of
@@ -579,6 +600,7 @@ static void clear(struct catalog *c)
 {
     tree_walk(&c->tombstones, free_tombstone, c);
     tree_walk(&c->namespaces, free_ns, c);
+    CHECK(c->n_instances == 0);
     c->tombstones.root = c->namespaces.root = NULL;
     map_close(&c->last_tombstones);
     map_open(&c->last_tombstones, c->alloc);
@@ -617,6 +639,11 @@ void catalog_begin_rebuild(struct catalog *c)
     catalog_reindex_cluster_members(c);
     buf_reset(&c->at);
     buf_text(&c->at, CATALOG_SERVICES);
+}
+
+size_t catalog_count_instances(const struct catalog *c)
+{
+    return c->n_instances;
 }
 
 bool catalog_is_ready(const struct catalog *c)

@@ -194,6 +194,9 @@ struct catalog_instance {
         held; /* the highest enum catalog_status_delay_reason value among the instance's checks */
     /* True if the instance has exactly one check, with the ID "service:<instance ID>". */
     bool plain;
+    /* True if the record is known to give the instance no name but its service's, not even as a
+     * Eureka VIP address. Eureka's lists then need not parse the record to check those names. */
+    bool has_only_service_name;
     struct catalog_check_timer *ttl; /* linked list of the timers of its checks */
     /* passing and warning are the load-balancing weights for those two statuses. */
     uint16_t port, passing, warning;
@@ -268,6 +271,8 @@ void catalog_apply_kv_changes(struct catalog *c, const struct kv *kv,
 void catalog_begin_rebuild(struct catalog *c);
 bool catalog_rebuild_step(struct catalog *c, const struct kv *kv, size_t budget);
 bool catalog_is_ready(const struct catalog *c);
+/* Returns the number of instances in all namespaces, including hidden ones and host records. */
+size_t catalog_count_instances(const struct catalog *c);
 
 /* Sets the list of cluster members, in any order. If several share an address, the first is
  * used. */

@@ -65,6 +65,8 @@ bool catalog_decode_maintenance(struct span value, struct arena *arena, struct s
 
 /* ---- the index ---- */
 
+bool catalog_is_unescaped_byte(
+    uint8_t c); /* true if a name in a key can contain the byte as it is */
 int catalog_compare_ignoring_case(struct span a, struct span b);
 
 static inline const struct catalog_agent *catalog_agent_of_spelling(const struct tree_node *node)
@@ -151,6 +153,7 @@ struct catalog {
     uint64_t looks;
     struct catalog_tags **tags; /* hash table of shared tag sets */
     size_t n_tags, cap_tags;
+    size_t n_instances;
     VEC(struct catalog_invalidated_query) touched;
     struct arena told;  /* holds the names that the entries of the `touched` array point to */
     struct arena spare; /* scratch memory for parsing one record */
