@@ -71,6 +71,7 @@ void provisional_apply_writes_to_catalog(struct provisional *p,
             provisional_replay_writes_into_overlay(p, writes, false);
         return;
     }
+    CHECK(p->stats.groups > 0);
     catalog_overlay_remove(p->catalog, p->now.kv, &writes->shadows);
     tree_remove(&p->groups, &name);
     VEC_CLOSE(&writes->entries, p->alloc);
@@ -83,11 +84,14 @@ void provisional_apply_writes_to_catalog(struct provisional *p,
 void provisional_remove_entry(struct provisional *p, struct provisional_instance_writes *writes,
                               size_t index)
 {
+    CHECK(index < writes->entries.n);
     struct provisional_entry *e = writes->entries.items[index];
     for (writes->entries.n--; index < writes->entries.n; index++)
         writes->entries.items[index] = writes->entries.items[index + 1];
     writes->stale = true;
     if (!e->verdict) {
+        CHECK((e->after ? e->after->before : p->last) == e);
+        CHECK(p->stats.entries > 0 && p->stats.bytes >= e->size);
         if (e->before)
             e->before->after = e->after;
         *(e->after ? &e->after->before : &p->last) = e->before;

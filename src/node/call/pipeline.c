@@ -30,6 +30,8 @@ static void stop_waiting(struct call_request *request)
     if (request->stage == CALL_AT_BARRIER)
         request->call->abandoned_reads++;
     if (request->stage == CALL_WAITING) {
+        CHECK(request->waiting_place < s->waiting.n &&
+              s->waiting.items[request->waiting_place] == request);
         struct call_request *last = s->waiting.items[--s->waiting.n];
         s->waiting.items[request->waiting_place] = last;
         last->waiting_place = request->waiting_place;

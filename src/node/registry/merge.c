@@ -2,6 +2,7 @@
  * again. Each round obtains a read index, asks the other members for the ages of conflicting
  * writes, authorizes the writes again, and proposes one transaction for each instance. Writes that
  * fail are retried in the next round. */
+#include "base/check.h"
 #include "base/format.h"
 #include "node/identity/identity.h"
 #include "node/registry/partition.h"
@@ -32,6 +33,7 @@ static void on_replied(struct waiter *t, const struct reply *reply)
 {
     struct merge_proposal *p = (struct merge_proposal *)t;
     struct node *n = p->node;
+    CHECK(merging_of(n)->proposals > 0);
     if (reply->err == ERR_OK && reply->txn.succeeded)
         end_group(n, span_of(p->group, p->size), p->newest, p->losers);
     mem_free(&n->alloc, p, sizeof(*p) + p->size);
@@ -121,6 +123,7 @@ static void request_ages(struct node *n)
 static void on_read_index(struct waiter *t, enum err e)
 {
     struct merging *m = (struct merging *)t;
+    CHECK(m->phase == MERGE_AWAITS_INDEX);
     m->phase = MERGE_IDLE;
     if (e != ERR_OK || !registry_catalog(m->node))
         return;
