@@ -2,17 +2,21 @@
 caller's access or gives the instance's ID to another service."""
 import json
 import os
+import pathlib
 import re
 import subprocess
+import tempfile
 import unittest
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
+from cryptography import x509
 
 from lib.cluster import Cluster, free_port
-from lib.node import wait_until
+from lib.mesh_kit import seal_options
+from lib.node import confman_bin, wait_until
 from lib.web import Answer, curl
 
 pytestmark = pytest.mark.check
@@ -98,10 +102,12 @@ class ProvisionalAccessTest(unittest.TestCase):
     def start(self, *args: str) -> None:
         self.cluster = Cluster(3, "confman", proxied=True)
         for m in self.cluster.members.values():
-            m.consul, m.vault = free_port(), free_port()
-            m.args += ["--listen-consul", f"127.0.0.1:{m.consul}", "--bcrypt-cost", "4",
-                       "--vault-listen", f"127.0.0.1:{m.vault}",
+            m.consul, m.vault, m.tls = free_port(), free_port(), free_port()
+            m.args += ["--listen-consul", f"http://127.0.0.1:{m.consul}", "--bcrypt-cost", "4",
+                       "--vault-listen", f"http://127.0.0.1:{m.vault}",
                        "--audit-log", m.data + ".audit", *args]
+            if "--cert-file" in args:
+                m.args += ["--listen", f"{m.url},https://127.0.0.1:{m.tls}"]
         self.enterContext(self.cluster)
         self.members = [self.cluster.leader(), *self.cluster.followers()]
         self.leader, _, self.follower = self.members
@@ -223,6 +229,7 @@ class ProvisionalAccessTest(unittest.TestCase):
             "role": self.key("role", "shrinks"), "vault": self.vault_token("vault", "1h"),
             "valid-password": self.password("valid"), "valid-token": self.token("idle"),
             "valid-vault": self.vault_token("lasting", "1h"),
+            "rotated-key": self.key("rotates"),
             "expired-key": self.key("expires", ttl_s=10),
             "expired-vault": self.vault_token("brief", "10s")}
         self.cut_off_follower()
@@ -237,12 +244,51 @@ class ProvisionalAccessTest(unittest.TestCase):
                           credentials))
         # A refused write must not take an earlier valid one with it.
         self.provisional(deregister(self.follower, credentials["role"], "valid-password"))
+        self.admin("POST", "service-accounts/rotates?action=rotate", dict(grace_s=1))
+        wait_until(lambda: rest(self.leader, credentials["rotated-key"], "GET", "me").status == 401,
+                   SECONDS, "the grace period ends")
         last = credentials["expired-vault"]
         wait_until(lambda: rest(self.leader, last, "GET", "me").status == 401, SECONDS,
                    "the last credential expires")
         self.admin("POST", "service-accounts/expires?action=key", {})  # This deletes the old key.
         self.merge()
         self.assertEqual(self.services(), {n for n in credentials if "-" in n})
+
+    def test_a_certificate_counts_until_it_is_revoked(self) -> None:
+        folder = self.enterContext(tempfile.TemporaryDirectory())
+        own = folder + "/ann"  # It serves as the CA, the servers' certificate and a client's.
+        subprocess.run(["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj",
+                        "/CN=ann", "-addext", "subjectAltName=IP:127.0.0.1", "-out", own + ".pem",
+                        "-keyout", own + ".key"], check=True, capture_output=True)
+        self.start("--cert-file", own + ".pem", "--key-file", own + ".key", "--client-cert-auth",
+                   "--trusted-ca-file", own + ".pem", *seal_options(folder))
+        self.password("ann")
+        self.admin("POST", "mesh/init", dict(domain="test.confman"))
+        files = dict(client=own)
+        for name in "mesh", "revoked":
+            join = self.admin("POST", "mesh/admit", dict(service=name)).json["token"]
+            self.admin("PUT", "users/mesh:default%2F" + name, dict(roles=["all"]))
+            subprocess.run([confman_bin(), "service", "certificate", "--service", name, "--once",
+                            "--dir", f"{folder}/{name}", "--endpoint", self.leader.url],
+                           env=dict(os.environ, CONFMAN_MESH_JOIN=join), check=True)
+            files[name] = f"{folder}/{name}/now/identity"
+        self.cut_off_follower()
+        pem = pathlib.Path(files["revoked"] + ".pem").read_bytes()
+        serial = x509.load_pem_x509_certificate(pem).serial_number
+        subprocess.run([confman_bin(), "mesh", "revoke", f"{serial:X}", "--user", ROOT,
+                        "--endpoint", self.leader.url], check=True)
+        for name, path in files.items():
+            self.provisional(curl(
+                f"https://127.0.0.1:{self.follower.tls}/v1/register", "--cacert", own + ".pem",
+                "--cert", path + ".pem", "--key", path + ".key", "-X", "POST",
+                "-H", "content-type: application/json",
+                body=json.dumps(dict(service=name, port=1, ttl_s=3600)).encode()))
+        # A new password does not revoke the user's certificate.
+        self.admin("POST", "users/ann?action=password", dict(password="new"))
+        self.follower.kill()
+        self.follower.start()
+        self.merge()
+        self.assertEqual(self.services(), {"client", "mesh"})
 
     def test_a_write_does_not_reach_another_service_with_the_same_id(self) -> None:
         self.start()
