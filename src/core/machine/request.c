@@ -32,7 +32,7 @@ struct request request_for_auth_change(const struct auth_change *c)
     return r;
 }
 
-bool request_writes(const struct request *r)
+inline bool request_writes(const struct request *r)
 {
     static const bool writes[REQUEST_TYPE_COUNT] = {
 #define COMMAND(number, NAME, name, since, text) [REQUEST_##NAME] = true,

@@ -287,14 +287,21 @@ static bool may_read_below(struct node *n, struct span user, struct span prefix)
            may_read_part(n, user, &all);
 }
 
+static enum err check_overload(struct node *n)
+{
+    if (!replica_has_overdue_proposal(n))
+        return ERR_OK;
+    n->metrics.requests_overloaded++;
+    return ERR_TOO_MANY_REQUESTS;
+}
+
 enum err admit_key_access(struct call *call, struct span user, const struct span *keys,
                           size_t n_keys)
 {
     struct node *n = call->node;
-    if (replica_has_overdue_proposal(n)) {
-        n->metrics.requests_overloaded++;
-        return ERR_TOO_MANY_REQUESTS;
-    }
+    enum err e = check_overload(n);
+    if (e != ERR_OK)
+        return e;
     struct span prefix = limit_rates(n->machine.limit) ? scanned_prefix(call) : SPAN_NONE;
     if (!prefix.len || !may_read_below(n, user, KEYS_RESERVED))
         return admit_check_rate_limit(call, user, keys, n_keys);
@@ -330,6 +337,8 @@ enum err admit_request(struct call *call, const struct request *r)
         admit_count_refusal(call);
     if (e != ERR_OK)
         return e;
+    if (!limit_rates(call->node->machine.limit))
+        return check_overload(call->node);
     struct rated_keys keys = keys_to_charge(call, r);
     return admit_key_access(call, r->author, keys.items, keys.n);
 }

@@ -15,7 +15,7 @@ struct span call_format_staleness_ms(struct node *n)
     return span_of(s->age, s->age_len);
 }
 
-size_t call_build_consistency_headers(struct call *call, struct http_header *out)
+inline size_t call_build_consistency_headers(struct call *call, struct http_header *out)
 {
     if (call->read_point) {
         memcpy(out, call->read_point->headers, call->read_point->n_headers * sizeof(*out));

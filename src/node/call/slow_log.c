@@ -37,7 +37,7 @@ void slow_log_begin_http(struct call *call, const struct http_request *r)
     append_subject(&call->slow, r->path);
 }
 
-void slow_log_begin_grpc(struct call *call)
+inline void slow_log_begin_grpc(struct call *call)
 {
     bool timed = grpc_method_is_unary(call->method) && !call->from->relayed;
     call->slow.began_us = timed ? clock_us(call) : 0;
@@ -113,7 +113,7 @@ __attribute__((cold, noinline)) static void write_line(struct call *call, int64_
          slog_quote(call->from->peer), SPAN_ARG(id));
 }
 
-void slow_log_end(struct call *call, int status)
+inline void slow_log_end(struct call *call, int status)
 {
     struct node *n = call->node;
     int64_t began_us = call->slow.began_us;

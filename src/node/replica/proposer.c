@@ -771,8 +771,8 @@ bool replica_can_skip_read_index(struct node *n)
            n->state.replica->update.reads[0].index <= n->machine.applied_index;
 }
 
-void replica_read_local(struct node *n, const struct request *r, struct arena *arena,
-                        struct reply *reply)
+inline void replica_read_local(struct node *n, const struct request *r, struct arena *arena,
+                               struct reply *reply)
 {
     machine_read(&n->machine, r, loop_now_ms(n->loop), arena, reply);
     n->metrics.ranges += r->type == REQUEST_RANGE;
