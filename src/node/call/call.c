@@ -711,11 +711,8 @@ static void on_replied(struct waiter *t, const struct reply *reply)
         deliver_reply(call, &filled);
 }
 
-static void on_read_index(struct waiter *t, enum err e)
+static void continue_after_read_index(struct call *call, enum err e)
 {
-    struct call *call = call_of(t);
-    if (!is_still_open(call))
-        return;
     if (call->abandoned_reads) {
         call->abandoned_reads--;
         return;
@@ -727,6 +724,28 @@ static void on_read_index(struct waiter *t, enum err e)
         login_on_read_index(call);
     else
         call->work->ops->read(call, refusal);
+}
+
+/* The member may have begun to load a checkpoint while the call waited for its turn. */
+static void resume_postponed_read(struct call *call, enum err e)
+{
+    continue_after_read_index(call, transfer_is_loading_snapshot(call->node) ? ERR_UNHEALTHY : e);
+}
+
+static void on_read_index(struct waiter *t, enum err e)
+{
+    struct call *call = call_of(t);
+    if (!is_still_open(call))
+        return;
+    if (!call_must_be_postponed(call)) {
+        continue_after_read_index(call, e);
+        return;
+    }
+    /* The wait for the quorum is over, so it must not time out while the call is postponed. */
+    struct call_request *request = call_running_request(call);
+    if (request && request->stage == CALL_AT_BARRIER && !call->abandoned_reads)
+        loop_timer_clear(call->node->loop, &request->timer);
+    call_postpone(call, resume_postponed_read, e);
 }
 
 static void on_lease_renewed(struct waiter *t, int64_t lease, enum err e, int64_t ttl_s)

@@ -40,13 +40,39 @@ void call_on_h2_data(struct net_stream *s, struct span data)
         buffer_large_body(call, data);
 }
 
-/* While authentication is pending, messages are buffered with a length prefix. */
+static void handle_buffered_messages(struct call *call);
+
+static void resume_messages(struct call *call, enum err e)
+{
+    (void)e;
+    handle_buffered_messages(call);
+}
+
+/* True while the call's messages wait for its authentication or for its turn. */
+static bool buffers_messages(struct call *call)
+{
+    return login_is_pending(call) || (call->method && !call->asked && call->body.len);
+}
+
+/* Postpones a call that has a single request, if it must wait for its turn. The messages of the
+ * other methods are cheap, because their handlers leave costly work to later steps. */
+static bool postpone_request(struct call *call)
+{
+    enum grpc_kind kind = call->method->kind;
+    if (kind == GRPC_WATCH || kind == GRPC_KEEP_ALIVE || kind == GRPC_REFLECTION ||
+        kind == GRPC_DISCOVERY || call->asked || !call_must_be_postponed(call))
+        return false;
+    call_postpone(call, resume_messages, ERR_OK);
+    return true;
+}
+
+/* Messages that have to wait are buffered with a length prefix. */
 void call_on_grpc_message(struct net_stream *s, struct span message, struct request *decoded)
 {
     struct call *call = call_of(s);
     if (call->ended)
         return;
-    if (!login_is_pending(call)) {
+    if (!buffers_messages(call) && !postpone_request(call)) {
         call_handle_grpc_message(call, message, decoded);
     } else if (call->body.len + message.len < call->node->state.serve->body_bytes_max) {
         buf_u32(&call->body, (uint32_t)message.len);
@@ -83,17 +109,17 @@ void call_on_h2_half_close(struct net_stream *s)
 {
     struct call *call = call_of(s);
     call->input_over = true;
-    if (call->ended || login_is_pending(call))
+    if (call->ended || buffers_messages(call))
         return;
     if (call->method) {
         end_of_messages(call);
     } else {
         call->http.body = buf_all(&call->body);
-        call_route_http_request(call, &call->http);
+        call_route_or_postpone(call, &call->http);
     }
 }
 
-static void on_authenticated(struct call *call)
+static void handle_buffered_messages(struct call *call)
 {
     struct buf kept = call->body;
     struct span rest = buf_all(&kept), message;
@@ -104,6 +130,12 @@ static void on_authenticated(struct call *call)
     buf_close(&kept);
     if (call->input_over && !call->ended)
         end_of_messages(call);
+}
+
+static void on_authenticated(struct call *call)
+{
+    if (!call->body.len || !postpone_request(call))
+        handle_buffered_messages(call);
 }
 
 const struct work_ops call_grpc_ops = { .known = on_authenticated,
@@ -157,7 +189,7 @@ void call_on_preparsed_request(struct net_stream *s, struct net_preparsed *prepa
     call->preparsed = preparsed;
     call->input_over = true;
     call->http = preparsed->http;
-    call_route_http_request(call, &call->http);
+    call_route_or_postpone(call, &call->http);
 }
 
 void call_on_h2_headers(struct net_stream *s, const struct net_head *head)

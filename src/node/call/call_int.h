@@ -35,7 +35,17 @@ enum {
     DESCRIPTORS_KEPT = 128, /* reserved for files, peers and other non-client use */
 };
 
+/* The time that the current event loop iteration may spend on requests (share.c). */
+struct share {
+    int64_t ends_us; /* 0 before the iteration's first request */
+    bool spent;
+    unsigned etcd_calls;
+    struct conn *first,
+        *last; /* the connections with postponed calls, in the order of their turns */
+};
+
 struct serve {
+    struct share share;
     struct tls_context *tls;
     VEC(struct listener *) listeners;
     int refusals_told; /* TLS failures since the last tick */
@@ -141,6 +151,8 @@ struct conn {
     void (*on_text)(struct call *call, struct span text);
     uint8_t client_version; /* 1-based index in metrics.clients; 0 if not reported */
     size_t answer_bytes;    /* HTTP/1.1: bytes reserved for responses until they are sent */
+    struct postponed *postponed, *last_postponed; /* the calls that wait for their turn */
+    struct conn *next_turn;                       /* link in the list of struct share */
 };
 
 static inline struct conn *conn_of(struct net_conn *net)
@@ -153,6 +165,20 @@ void conn_accept(void *context, int listener, int events);
 void conn_compute_max_connections(struct node *n); /* computes connections_max */
 void conn_tick(struct node *n);
 void conn_stop_all(struct node *n); /* stops accepting new requests */
+
+/* ---- share.c ---- */
+
+/* True if this iteration has spent its share, or earlier calls of the connection are postponed. */
+bool call_must_be_postponed(struct call *call);
+/* Calls resume(call, e) at the call's turn, unless the call has ended by then. */
+void call_postpone(struct call *call, void (*resume)(struct call *call, enum err e), enum err e);
+/* If this iteration has spent its share, sets an expired timer again and returns true. */
+bool call_postpone_timer(struct node *n, struct loop_timer *timer);
+/* Calls call_route_http_request, now or at the call's turn. */
+void call_route_or_postpone(struct call *call, const struct http_request *r);
+bool call_resume_postponed_step(struct node *n); /* returns true if more work is ready */
+void call_reset_share(struct node *n);           /* called at the end of each iteration */
+void conn_drop_postponed_calls(struct conn *c);  /* all its calls must be disconnected */
 
 /* ---- conn_mesh.c ---- */
 

@@ -54,6 +54,7 @@ static void on_gone(struct net_conn *net)
     n->state.serve->conn_count--;
     if (c->call)
         call_on_disconnect(c->call);
+    conn_drop_postponed_calls(c);
     net_release_conn(net);
     buf_close(&c->from.certificate);
     buf_close(&c->from.author);
@@ -132,7 +133,7 @@ static void on_request(struct net_conn *net, const struct http_request *r,
     struct conn *c = conn_of(net);
     c->call = call_new(c);
     c->call->preparsed = preparsed;
-    call_route_http_request(c->call, r);
+    call_route_or_postpone(c->call, r);
 }
 
 /* The request has been answered, so its call exists only for the audit record. */

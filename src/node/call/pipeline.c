@@ -512,8 +512,9 @@ static void expire_read_index(struct call_request *request)
 static void on_timer(void *context)
 {
     struct call_request *request = context;
-    if (request->stage == CALL_AT_BARRIER &&
-        call_extend_quorum_wait(request->call->node, &request->timer, request->barrier_limit_ms))
+    if (call_postpone_timer(request->call->node, &request->timer) ||
+        (request->stage == CALL_AT_BARRIER &&
+         call_extend_quorum_wait(request->call->node, &request->timer, request->barrier_limit_ms)))
         return;
     request->barrier_skipped |= request->stage == CALL_AT_BARRIER;
     if (request->stage == CALL_WAITING) {

@@ -240,6 +240,11 @@ bool call_admit_user(struct node *n, struct span user) MUST_CHECK;
  * total. Fails with ERR_ANSWER_TOO_LARGE or ERR_ANSWERS_FULL. */
 enum err call_reserve_response_memory(struct call *call, size_t bytes) MUST_CHECK;
 
+/* True if this event loop iteration has spent its share of time on requests (share.c). New calls
+ * then wait for their turn by themselves. The handler of a stream must ask before it does costly
+ * work for a message, and leave that work to a later iteration. */
+bool call_share_is_spent(struct node *n);
+
 /* ---- authorizing single items (authorize.c) ---- */
 
 /* True if the caller may access one item of a list. This is cheap, since it does not authenticate

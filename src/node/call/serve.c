@@ -41,7 +41,8 @@ static bool calls_run(struct node *n)
     /* `standing` lists the long-lived calls, which include the gRPC health watches. */
     if (n->state.serve->standing.n)
         call_notify_health_watchers(n);
-    bool more = chunked_range_read_step(n);
+    bool more = call_resume_postponed_step(n);
+    more = chunked_range_read_step(n) || more;
     return bulk_flag_eval_step(n) || more;
 }
 
@@ -178,6 +179,7 @@ static bool connections_run(struct node *n)
     bool more = net_flush(n->state.serve->net);
     n->state.room = n->state.room || conn_any_bytes_sent_this_iteration(n);
     call_free_ended(n);
+    call_reset_share(n);
     return more;
 }
 

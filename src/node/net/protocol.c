@@ -44,7 +44,7 @@ static void feed_http1(struct transport *t, struct span *in)
 {
     struct http_request request;
     size_t used;
-    while (in->len && !t->busy && !t->closing) {
+    while (in->len && !t->busy && !t->closing && transport_unsent_bytes(t) < OUTPUT_BYTES) {
         enum err e = http1_feed(t->http1, *in, &used);
         *in = span_from(*in, used);
         if (e != ERR_OK) {

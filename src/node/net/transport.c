@@ -329,6 +329,8 @@ static void flush(struct transport *t)
 {
     if (t->in.len)
         transport_parse_buffered_input(t);
+    /* Pipelined HTTP/1.1 requests are not parsed while too much output is unsent. */
+    bool input_waits = t->in.len && transport_unsent_bytes(t) >= OUTPUT_BYTES;
     /* Choose how much to send now. If this loop iteration has not sent much yet, let a large
      * response go out whole. Any unsent part would have to stay in a buffer of this connection,
      * while a complete send needs only the shared output buffer. */
@@ -344,7 +346,7 @@ static void flush(struct transport *t)
         t->closing = true;
     if (t->closing && !t->out.len)
         finish_close(t);
-    if (more || t->gone)
+    if (more || t->gone || (input_waits && transport_unsent_bytes(t) < OUTPUT_BYTES))
         transport_mark_dirty(t);
     if (!t->gone)
         update_poll_events(t);

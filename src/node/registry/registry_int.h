@@ -37,6 +37,15 @@ struct feed;
 struct service_feeds {
     struct map by_name;
     struct feed *due;
+    /* The subscribers that wait for the full state of their service, oldest first. */
+    struct push_feed *first_behind, *last_behind;
+    size_t n_behind;
+    size_t unexamined;       /* how many of them the current pass has yet to examine */
+    struct loop_timer retry; /* starts the next pass */
+    /* The full state of the feed `encoded` at `revision`, shared by the subscribers of one pass. */
+    struct feed *encoded;
+    int64_t revision;
+    struct buf full_state;
 };
 void service_feeds_open(struct node *n);
 void service_feeds_close(struct node *n);
@@ -45,7 +54,6 @@ void service_feeds_close(struct node *n);
 void service_feeds_mark_changed(struct node *n, const struct catalog *c);
 void service_feeds_mark_all_changed(struct node *n);
 bool service_feeds_send_updates_step(struct node *n);
-void service_feeds_tick(struct node *n);
 
 /* ---- the subsystem's state ---- */
 

@@ -2,8 +2,11 @@
  *
  * All subscribers of a service share a feed, which remembers what was last sent. A catalog change
  * marks the affected feeds as due. At the end of the loop iteration each due feed is compared with
- * the catalog, and the difference is encoded once for all subscribers. If a subscriber's queue
- * fills up, the whole service is sent again once the queue has drained. */
+ * the catalog, and the difference is encoded once for all subscribers.
+ *
+ * A subscriber is `behind` while it waits for the full state of the service: when it is new, after
+ * its queue was full, and after the service's mesh settings have changed. The full state is costly,
+ * so it is encoded only if the queue has space, and within a time budget for each iteration. */
 #include "base/check.h"
 #include "api/rest/push/push.h"
 #include "api/rest/service/service.h"
@@ -12,7 +15,10 @@
 #include "node/registry/registry_int.h"
 #include "node/streams/subscription_int.h"
 
-enum { FEED_BUDGET_US = 4000 };
+enum {
+    FEED_BUDGET_US = 4000,
+    FEED_RETRY_MS = 20, /* interval between passes over the subscribers that are behind */
+};
 
 struct push_feed {
     struct feed *of;
@@ -20,6 +26,7 @@ struct push_feed {
     /* `next` and `prev` link the subscribers of one service. `sibling` links the subscriptions of
      * one client stream. */
     struct push_feed *next, *prev, *sibling;
+    struct push_feed *next_behind, *prev_behind;
     int64_t id;
     bool behind;
 };
@@ -36,6 +43,7 @@ struct feed {
     struct push_feed *first;
     size_t n;
     bool due, retell;
+    bool has_told; /* false until the first full state is encoded, which fills in `told` */
 };
 
 static struct service_feeds *feeds_of(struct node *n)
@@ -51,15 +59,47 @@ static const struct service_topic *topic_of(struct node *n, struct feed *f)
 
 /* ---- sending ---- */
 
-static void send_update(struct push_feed *u, struct span tail)
+static void fall_behind(struct node *n, struct push_feed *u)
 {
-    struct push_stream *s = u->stream;
-    struct buf *b = push_get_message_buffer(s);
-    u->behind = !push_has_queue_space(s);
+    struct service_feeds *all = feeds_of(n);
     if (u->behind)
         return;
+    u->behind = true;
+    u->next_behind = NULL;
+    u->prev_behind = all->last_behind;
+    *(all->last_behind ? &all->last_behind->next_behind : &all->first_behind) = u;
+    all->last_behind = u;
+    all->n_behind++;
+    if (!all->retry.place)
+        loop_timer_set(n->loop, &all->retry, loop_now_ms(n->loop) + FEED_RETRY_MS);
+}
+
+static void unmark_behind(struct node *n, struct push_feed *u)
+{
+    struct service_feeds *all = feeds_of(n);
+    if (!u->behind)
+        return;
+    u->behind = false;
+    *(u->prev_behind ? &u->prev_behind->next_behind : &all->first_behind) = u->next_behind;
+    *(u->next_behind ? &u->next_behind->prev_behind : &all->last_behind) = u->prev_behind;
+    all->n_behind--;
+}
+
+static void begin_pass(void *node)
+{
+    struct service_feeds *all = feeds_of(node);
+    all->unexamined = all->n_behind;
+}
+
+static void send_update(struct node *n, struct push_feed *u, struct span tail)
+{
+    if (!push_has_queue_space(u->stream)) {
+        fall_behind(n, u);
+        return;
+    }
+    struct buf *b = push_get_message_buffer(u->stream);
     push_begin_message(PUSH_SERVICES, u->id, b);
-    push_send_message(s, PUSH_SERVICES, 0, buf_all(b), tail);
+    push_send_message(u->stream, PUSH_SERVICES, 0, buf_all(b), tail);
 }
 
 static void encode_mesh_settings(struct node *n, struct push_feed *u, struct buf *out)
@@ -73,54 +113,92 @@ static void encode_mesh_settings(struct node *n, struct push_feed *u, struct buf
         n, &name, push_check_read_permission(u->stream, &rules, 1) == ERR_OK, out);
 }
 
-/* Sends the full state of the service to one subscriber. It does not change the feed's record of
- * what was last sent, from which the other subscribers' updates are computed. */
-static void send_full_state(struct node *n, struct push_feed *u)
+static bool awaits_remote_catalogs(struct node *n, const struct feed *f)
 {
-    struct service_sent_state now;
-    struct buf b;
-    if (registry_lookup_must_await_remote_catalogs(n, u->of->topic.ns, u->of->topic.service, NULL,
-                                                   0)) {
-        u->behind = true;
-        return;
-    }
-    buf_open(&b, &n->alloc);
-    encode_mesh_settings(n, u, &b);
-    push_encode_service_update(registry_catalog(n), topic_of(n, u->of), kv_revision(n->machine.kv),
-                               NULL, &n->turn, &n->turn, &now, &b);
-    send_update(u, buf_all(&b));
-    buf_close(&b);
+    return registry_lookup_must_await_remote_catalogs(n, f->topic.ns, f->topic.service, NULL, 0);
+}
+
+static void forget_full_state(struct service_feeds *all)
+{
+    all->encoded = NULL;
+    buf_shrink(&all->full_state, 0);
 }
 
 static void refresh_feed(struct node *n, struct feed *f)
 {
     struct service_sent_state now;
-    struct arena memory;
+    struct arena scratch, memory;
     struct buf b;
-    if (registry_lookup_must_await_remote_catalogs(n, f->topic.ns, f->topic.service, NULL, 0))
-        /* Wait for the other regions' catalogs. All feeds are refreshed when these have loaded. */
+    /* All feeds are refreshed when the other regions' catalogs have loaded. */
+    if (!f->has_told || awaits_remote_catalogs(n, f))
         return;
     buf_open(&b, &n->alloc);
+    arena_open(&scratch, &n->mem.pool.alloc);
     arena_open_small(&memory, &n->alloc);
-    if (push_encode_service_update(registry_catalog(n), topic_of(n, f), kv_revision(n->machine.kv),
-                                   &f->told, &n->turn, &memory, &now, &b))
-        for (struct push_feed *u = f->first; u; u = u->next)
-            if (!u->behind)
-                send_update(u, buf_all(&b));
-    for (struct push_feed *u = f->retell ? f->first : NULL; u; u = u->next)
-        send_full_state(n, u);
+    bool changed =
+        push_encode_service_update(registry_catalog(n), topic_of(n, f), kv_revision(n->machine.kv),
+                                   &f->told, &scratch, &memory, &now, &b);
+    for (struct push_feed *u = f->first; u && (changed || f->retell); u = u->next) {
+        if (changed && !u->behind)
+            send_update(n, u, buf_all(&b));
+        if (f->retell)
+            fall_behind(n, u);
+    }
+    if (f->retell)
+        begin_pass(n);
     f->retell = false;
     arena_close(&f->memory);
     f->memory = memory;
     f->told = now;
+    arena_close(&scratch);
     buf_close(&b);
 }
 
-bool service_feeds_send_updates_step(struct node *n)
+/* Returns the encoded full state of the service. The result is valid until the next call. */
+static struct span encode_full_state(struct node *n, struct feed *f)
 {
     struct service_feeds *all = feeds_of(n);
-    if (!registry_catalog(n) || !all->due)
-        return false;
+    struct service_sent_state now;
+    struct arena scratch;
+    if (all->encoded == f && all->revision == kv_revision(n->machine.kv))
+        return buf_all(&all->full_state);
+    /* Send a pending change to the other subscribers first, so that their next update is computed
+     * from the state that is encoded here. */
+    if (f->due)
+        refresh_feed(n, f);
+    all->encoded = f;
+    all->revision = kv_revision(n->machine.kv);
+    buf_reset(&all->full_state);
+    arena_open(&scratch, &n->mem.pool.alloc);
+    push_encode_service_update(registry_catalog(n), topic_of(n, f), all->revision, NULL, &scratch,
+                               f->has_told ? &scratch : &f->memory, f->has_told ? &now : &f->told,
+                               &all->full_state);
+    f->retell = f->retell && f->has_told;
+    f->has_told = true;
+    arena_close(&scratch);
+    return buf_all(&all->full_state);
+}
+
+/* Sends the full state to a subscriber that is behind. If the subscriber must wait longer, moves it
+ * to the end of the list. */
+static void try_to_catch_up(struct node *n, struct push_feed *u)
+{
+    if (!push_has_queue_space(u->stream) || awaits_remote_catalogs(n, u->of)) {
+        unmark_behind(n, u);
+        fall_behind(n, u);
+        return;
+    }
+    struct span state = encode_full_state(n, u->of);
+    struct buf *b = push_get_message_buffer(u->stream);
+    unmark_behind(n, u);
+    push_begin_message(PUSH_SERVICES, u->id, b);
+    encode_mesh_settings(n, u, b);
+    push_send_message(u->stream, PUSH_SERVICES, 0, buf_all(b), state);
+}
+
+static void refresh_due_feeds(struct node *n)
+{
+    struct service_feeds *all = feeds_of(n);
     int64_t began_us = loop_clock_us();
     while (all->due && loop_clock_us() - began_us < FEED_BUDGET_US) {
         struct feed *f = all->due;
@@ -129,13 +207,40 @@ bool service_feeds_send_updates_step(struct node *n)
         f->due = false;
         refresh_feed(n, f);
     }
-    return all->due != NULL;
+}
+
+static void continue_pass(struct node *n)
+{
+    struct service_feeds *all = feeds_of(n);
+    int64_t began_us = loop_clock_us();
+    do {
+        all->unexamined--;
+        try_to_catch_up(n, all->first_behind);
+    } while (all->unexamined && all->first_behind && loop_clock_us() - began_us < FEED_BUDGET_US);
+}
+
+bool service_feeds_send_updates_step(struct node *n)
+{
+    struct service_feeds *all = feeds_of(n);
+    if ((!all->due && !all->first_behind && !all->encoded) || !registry_catalog(n))
+        return false;
+    if (all->due)
+        refresh_due_feeds(n);
+    if (all->first_behind && all->unexamined)
+        continue_pass(n);
+    if (!all->first_behind)
+        forget_full_state(all);
+    else if (!all->retry.place)
+        loop_timer_set(n->loop, &all->retry, loop_now_ms(n->loop) + FEED_RETRY_MS);
+    return all->due || (all->first_behind && all->unexamined);
 }
 
 /* ---- changes ---- */
 
 static void set_due(struct service_feeds *all, struct feed *f)
 {
+    if (all->encoded == f)
+        forget_full_state(all);
     if (f->due)
         return;
     f->due = true;
@@ -194,17 +299,6 @@ void registry_resend_to_subscribers(struct node *n, struct span ns, struct span 
         }
 }
 
-/* Resends the whole service to subscribers that fell behind and have drained their queue. */
-void service_feeds_tick(struct node *n)
-{
-    const struct map *m = &feeds_of(n)->by_name;
-    for (size_t i = 0; i < m->cap && registry_catalog(n); i++)
-        for (struct feed *f = m->slots[i].value; f; f = f->alike)
-            for (struct push_feed *u = f->first; u; u = u->next)
-                if (u->behind && push_has_queue_space(u->stream))
-                    send_full_state(n, u);
-}
-
 /* ---- subscriptions ---- */
 
 static struct feed *feed_of(struct node *n, const struct push_message *m)
@@ -213,7 +307,6 @@ static struct feed *feed_of(struct node *n, const struct push_message *m)
     struct span service = catalog_escape_name(m->service, &n->turn);
     struct feed *f = find_feed(n, ns, service);
     struct map *all = &feeds_of(n)->by_name;
-    struct buf b;
     if (f)
         return f;
     f = mem_zero(&n->alloc, sizeof(*f));
@@ -226,12 +319,6 @@ static struct feed *feed_of(struct node *n, const struct push_message *m)
                                        arena_copy(&f->names, m->service), NULL };
     f->alike = map_get(all, f->hash);
     map_set(all, f->hash, f);
-    /* Encode the service once and discard the output. This fills in `f->told`, the state that later
-     * updates are compared with. */
-    buf_open(&b, &n->alloc);
-    push_encode_service_update(registry_catalog(n), topic_of(n, f), 0, NULL, &n->turn, &f->memory,
-                               &f->told, &b);
-    buf_close(&b);
     return f;
 }
 
@@ -250,6 +337,8 @@ static void feed_close(struct node *n, struct feed *f)
         at = &(*at)->next_due;
     if (f->due)
         *at = f->next_due;
+    if (all->encoded == f)
+        forget_full_state(all);
     arena_close(&f->names);
     arena_close(&f->memory);
     mem_free(&n->alloc, f, sizeof(*f));
@@ -292,10 +381,11 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
     s->feeds = u;
     s->n++;
     push_send_notice(s, PUSH_SUBSCRIBED, &u->id, kv_revision(n->machine.kv));
-    if (f->due)
-        /* Flush the pending change first, or the new subscriber would receive it twice. */
-        refresh_feed(n, f);
-    send_full_state(n, u);
+    fall_behind(n, u);
+    if (call_share_is_spent(n))
+        begin_pass(n);
+    else
+        try_to_catch_up(n, u);
 }
 
 static void drop_subscription(struct push_feed *u)
@@ -308,6 +398,7 @@ static void drop_subscription(struct push_feed *u)
     while (*at != u)
         at = &(*at)->sibling;
     *at = u->sibling;
+    unmark_behind(n, u);
     *(u->prev ? &u->prev->next : &u->of->first) = u->next;
     if (u->next)
         u->next->prev = u->prev;
@@ -367,12 +458,16 @@ static const struct push_topic_ops topic = { .subscribe = subscribe,
 void service_feeds_open(struct node *n)
 {
     map_open(&feeds_of(n)->by_name, &n->alloc);
+    buf_open(&feeds_of(n)->full_state, &n->alloc);
+    feeds_of(n)->retry = (struct loop_timer){ .callback = begin_pass, .context = n };
     n->state.streams->subscriptions->services = &topic;
 }
 
 void service_feeds_close(struct node *n)
 {
     CHECK(!feeds_of(n)->by_name.n);
-    CHECK(!feeds_of(n)->due);
+    CHECK(!feeds_of(n)->due && !feeds_of(n)->first_behind);
+    loop_timer_clear(n->loop, &feeds_of(n)->retry);
+    buf_close(&feeds_of(n)->full_state);
     map_close(&feeds_of(n)->by_name);
 }

@@ -309,12 +309,6 @@ static void measure(struct node *n, struct gauges *g)
     g->instances_damped = c->held[CATALOG_DAMPED];
 }
 
-static void tick(struct node *n)
-{
-    service_feeds_tick(n);
-    count(n);
-}
-
 static void close(struct node *n)
 {
     service_feeds_close(n);
@@ -342,5 +336,5 @@ const struct subsystem services_subsystem = { .name = "services",
                                               .catalog = service_feeds_mark_changed,
                                               .installed = service_feeds_mark_all_changed,
                                               .iteration = service_feeds_send_updates_step,
-                                              .tick = tick,
+                                              .tick = count,
                                               .measure = measure };
