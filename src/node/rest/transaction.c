@@ -1,6 +1,7 @@
 /* Atomic changes of several keys: /v1/txn, rollback, import and drafts. */
 #include "base/check.h"
 #include "api/rest/change/transaction.h"
+#include "api/rest/service/service.h"
 #include "node/rest/rest_int.h"
 
 struct transaction {
@@ -17,17 +18,41 @@ struct large_plan *transaction_large_plan(struct call_request *request)
     return t->large;
 }
 
+/* Charges an authorized write to the limits of its keys. A change of an instance also counts
+ * against the limit of its service, although it may write only another key, as maintenance does. */
+static enum err rate_limit(struct call_request *request, const struct request *r)
+{
+    struct node *n = request->call->node;
+    const struct transaction *t = request->context;
+    const struct service_changes *services = request->call->rest->change->services;
+    if (!services || request->conflicts || !limit_rates(n->machine.limit))
+        return call_rate_limit_write(request, &t->read, r);
+    struct span *keys = ARENA_ARRAY(&n->turn, struct span, r->txn.n_success + services->n);
+    size_t count = 0;
+    for (size_t i = 0; i < r->txn.n_success; i++) {
+        const struct kv_op *op = &r->txn.success[i];
+        if (op->type == KV_OP_PUT || op->type == KV_OP_DELETE)
+            keys[count++] = op->type == KV_OP_PUT ? op->put.key : op->del.key;
+    }
+    for (size_t i = 0; i < services->n; i++) {
+        const struct service_request *s = services->items[i].ask;
+        keys[count++] =
+            catalog_build_key(CATALOG_SERVICES, catalog_escape_name(s->ns, &n->turn),
+                              catalog_escape_name(s->name, &n->turn), s->agent, s->id, &n->turn);
+    }
+    return call_rate_limit_keys(request->call, &t->read, keys, count);
+}
+
 static enum err authorize_write(struct call_request *request, struct request *r)
 {
     struct call *call = request->call;
-    const struct transaction *t = request->context;
     enum err e = rest_validate_author(call->rest, request->user);
     r->author = request->user;
     if (e == ERR_OK)
         e = request_check(r, &call->node->turn);
     if (e == ERR_OK)
         e = call_authorize_kv_request(call, r);
-    return e == ERR_OK ? call_rate_limit_write(request, &t->read, r) : e;
+    return e == ERR_OK ? rate_limit(request, r) : e;
 }
 
 enum err transaction_rate_limit_batch(struct call_request *request)

@@ -435,10 +435,22 @@ static void subscribe_to_keys(struct push_stream *s, const struct push_message *
         start_changes(u, m);
 }
 
+/* With --rate-limit-streams, counts a subscription against its user's rate limit, and sends an
+ * error if it exceeds the limit. The first one was counted when the stream was opened. */
+static bool is_within_rate_limit(struct push_stream *s, int64_t id)
+{
+    struct request r = { .type = REQUEST_STATUS, .author = stream_get_user(s->call, &s->user) };
+    enum err e = s->subscribed ? call_admit_stream(s->call, &r) : ERR_OK;
+    s->subscribed = true;
+    if (e != ERR_OK)
+        push_send_error(s, PUSH_ERROR, &id, e, NULL);
+    return e == ERR_OK;
+}
+
 static void subscribe(struct push_stream *s, const struct push_message *m)
 {
     struct node *n = s->call->node;
-    if (!admit_subscription(s, m->id))
+    if (!admit_subscription(s, m->id) || !is_within_rate_limit(s, m->id))
         return;
     enum err unavailable = region_require_complete_config_replica(n->machine.region);
     if (m->topic == PUSH_OF_DELIVERIES)

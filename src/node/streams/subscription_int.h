@@ -23,6 +23,7 @@ struct push_stream {
     struct span user;   /* authenticated user, in the call's arena; empty if none */
     struct span labels; /* rollout labels, in the call's arena; empty if none */
     bool named;         /* the client has identified itself, by a hello message or its labels */
+    bool subscribed;    /* the stream has had a subscription */
     bool left;          /* the client has announced an orderly shutdown */
     uint32_t process;   /* see rollout_compute_client_process_id */
     uint64_t number;    /* identifies an SSE stream; 0 for a WebSocket */

@@ -88,7 +88,8 @@ static struct said handle_message(struct push_stream *s, const struct push_messa
     n->state.streams->subscriptions->said = &said;
     push_handle_message(s, m);
     n->state.streams->subscriptions->said = NULL;
-    if (said.err == ERR_REGION_ABSENT || said.err == ERR_REGION_JOINING)
+    if (said.err == ERR_REGION_ABSENT || said.err == ERR_REGION_JOINING ||
+        said.err == ERR_RATE_LIMITED)
         request_resubscription(s, m);
     /* Until the leader has stored a shutdown, only this member knows of it. */
     said.pending =

@@ -1,0 +1,221 @@
+"""Many costly requests on one connection are spread over event loop iterations, and their output
+is not queued without a bound."""
+import collections
+import contextlib
+import json
+import socket
+import struct
+import unittest
+
+import pytest
+
+from lib import http2
+from lib.cluster import Cluster
+from lib.etcd_api import pb
+from lib.node import Node, confman_only, wait_until
+from lib.pipelined import encode, pipelined, read_answer
+
+INSTANCES, REQUESTS = 1000, 256
+LOOKUP = "/v1/services/large"
+ITERATIONS, ITERATIONS_MIN = "confman_loop_turns_total", 20
+WINDOW = 1 << 30
+INITIAL_WINDOW_SIZE = 4
+
+
+def register(node, *numbers):
+    tags = ["routers.r%d.entrypoints=websecure" % i for i in range(20)]
+    answers = pipelined(node, *(("POST", "/v1/register", dict(
+        service="large", id=str(i), port=i + 1, ttl_s=3600, tags=tags)) for i in numbers))
+    assert {status for status, _ in answers} <= {200, 201}, answers[0]
+
+
+class Connection:
+    """A client that sends everything in one write, and reads only when it is asked to."""
+
+    def __init__(self, node):
+        self.socket = socket.create_connection(("127.0.0.1", node.port), 120)
+        self.stream = self.socket.makefile("rb")
+
+    def close(self):
+        self.stream.close()
+        self.socket.close()
+
+    def upgrade(self):
+        self.socket.sendall(b"GET /v1/subscribe HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket"
+                            b"\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\n"
+                            b"Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n")
+        while self.stream.readline().strip():
+            pass
+        assert self.message()["type"] == "welcome"
+
+    def send_messages(self, *messages):
+        texts = [json.dumps(m).encode() for m in messages]
+        self.socket.sendall(b"".join(bytes([0x81, 0x80 | len(t), 0, 0, 0, 0]) + t for t in texts))
+
+    def message(self):
+        length = self.stream.read(2)[1]
+        if length >= 126:
+            length = int.from_bytes(self.stream.read(2 if length == 126 else 8), "big")
+        return json.loads(self.stream.read(length))
+
+    def send_streams(self, streams):
+        """Each stream is a header block, and its body or None."""
+        out = [http2.PREFACE,
+               http2.frame(http2.SETTINGS, 0, 0, struct.pack(">HI", INITIAL_WINDOW_SIZE, WINDOW)),
+               http2.frame(http2.WINDOW, 0, 0, struct.pack(">I", WINDOW))]
+        for i, (headers, body) in enumerate(streams):
+            flags = http2.END_HEADERS | (0 if body else http2.END_STREAM)
+            out.append(http2.frame(http2.HEADERS, flags, 2 * i + 1, headers))
+            if body:
+                out.append(http2.frame(http2.DATA, http2.END_STREAM, 2 * i + 1, body))
+        self.socket.sendall(b"".join(out))
+
+    def frame(self):
+        head = self.stream.read(9)
+        payload = self.stream.read(int.from_bytes(head[:3], "big"))
+        return head[3], head[4], int.from_bytes(head[5:], "big"), payload
+
+    def bodies(self, count):
+        """Reads until `count` streams have ended, and returns their bodies."""
+        bodies, ended = collections.defaultdict(bytes), []
+        while len(ended) < count:
+            kind, flags, stream, payload = self.frame()
+            assert kind not in (http2.RST, http2.GOAWAY), (kind, payload)
+            if kind == http2.DATA:
+                bodies[stream] += payload
+            if kind in (http2.DATA, http2.HEADERS) and flags & http2.END_STREAM:
+                ended.append(bodies[stream])
+        return ended
+
+
+def head(path):
+    """The server builds the whole response of a HEAD request, but sends little."""
+    fields = ((b":method", b"HEAD"), (b":scheme", b"http"), (b":path", path.encode()),
+              (b":authority", b"localhost"))
+    return b"".join(http2.literal(*f) for f in fields), None
+
+
+@confman_only
+class Fairness(unittest.TestCase):
+    members, threads = 1, 0
+
+    @classmethod
+    def setUpClass(cls):
+        cluster = cls.enterClassContext(
+            Cluster(cls.members, args=("--network-threads", str(cls.threads))))
+        register(cluster.leader(), *range(INSTANCES))
+        cls.node = (cluster.followers() or [cluster.leader()])[0]
+
+    def connect(self):
+        return self.enterContext(contextlib.closing(Connection(self.node)))
+
+    def metric(self, name):
+        return self.node.metrics()[name]
+
+    def test_subscriptions_get_their_service_as_the_client_reads(self):
+        client, count = self.connect(), 100
+        client.upgrade()
+        before = self.metric("confman_memory_bytes")
+        client.send_messages(*(dict(type="subscribe", id=i, topic="services", service="large")
+                               for i in range(count)))
+        most, states = 0, {}
+        while len(states) < count:
+            message = client.message()
+            if message["type"] == "services":
+                states[message["id"]] = message["full"], len(message["up"])
+                most = max(most, self.metric("confman_memory_bytes") - before)
+        self.assertEqual(set(states.values()), {(True, INSTANCES)})
+        self.assertLess(most, 20 << 20)
+
+    def test_a_change_reaches_subscriptions_that_were_waiting(self):
+        client, count = self.connect(), 60
+        client.upgrade()
+        client.send_messages(*(dict(type="subscribe", id=i, topic="services", service="large")
+                               for i in range(count)))
+        self.assertEqual(client.message()["type"], "subscribed")
+        change = dict(service="large", id="0", port=60000, ttl_s=3600)
+        self.assertEqual(pipelined(self.node, ("POST", "/v1/register", change))[0][0], 200)
+        self.addCleanup(register, self.node, 0)
+        told = set()
+        while len(told) < count:
+            message = client.message()
+            if any(i["port"] == 60000 for i in message.get("up", []) + message.get("changed", [])):
+                self.assertNotIn(message["id"], told)
+                told.add(message["id"])
+
+    def test_streams_of_one_connection_take_many_iterations(self):
+        client, before = self.connect(), self.metric(ITERATIONS)
+        client.send_streams([head(LOOKUP)] * REQUESTS)
+        client.bodies(REQUESTS)
+        self.assertGreater(self.metric(ITERATIONS) - before, ITERATIONS_MIN)
+
+    def test_postponed_grpc_calls_are_answered(self):
+        client = self.connect()
+        put = pb.PutRequest(key=b"k", value=b"v").SerializeToString()
+        count = pb.RangeRequest(key=b"confman/service/", range_end=b"confman/service0",
+                                count_only=True).SerializeToString()
+        calls = [(http2.call_headers(b"/etcdserverpb.KV/Put"), http2.grpc_message(put)),
+                 (http2.call_headers(), http2.grpc_message(count))]
+        client.send_streams([head(LOOKUP)] * 40 + calls * 20)
+        messages = [body[5:] for body in client.bodies(80) if body]
+        counts = [pb.RangeResponse.FromString(m).count for m in messages]
+        self.assertEqual((len(counts), sum(c >= INSTANCES for c in counts)), (40, 20))
+
+    def test_a_disconnect_drops_the_postponed_calls(self):
+        client = self.connect()
+        client.send_streams([head(LOOKUP)] * REQUESTS)
+        client.bodies(1)
+        client.close()
+        wait_until(lambda: self.metric("confman_calls") == 1, 60, "only this call is left")
+
+    def test_pipelined_requests_are_served_as_the_client_reads(self):
+        client, count = self.connect(), 100
+        before, most = self.metric("confman_memory_bytes"), 0
+        client.socket.sendall(encode("GET", LOOKUP, None) * count)
+        for _ in range(count):
+            self.assertEqual(read_answer(client.stream)[0], 200)
+            most = max(most, self.metric("confman_memory_bytes") - before)
+        self.assertLess(most, 20 << 20)
+
+
+@pytest.mark.check
+class WithNetworkThreads(Fairness):
+    threads = 2
+
+
+@pytest.mark.check
+class AtAFollower(Fairness):
+    """Here the requests wait for a read index, which releases them all at once."""
+    members = 3
+
+
+@confman_only
+class RateLimits(unittest.TestCase):
+    """Requests that share a connection or a transaction count as they would on their own."""
+
+    def setUp(self):
+        self.node = self.enterContext(Node(args=("--rate-limit-streams",)))
+
+    def test_each_subscription_counts(self):
+        pipelined(self.node, ("PUT", "/v1/quotas/user/", dict(rate=1, burst=3)))
+        client = self.enterContext(contextlib.closing(Connection(self.node)))
+        client.upgrade()
+        client.send_messages(*(dict(type="subscribe", id=i, prefix="a/") for i in range(50)))
+        outcomes = [m.get("code", m["type"]) for m in (client.message() for _ in range(50))]
+        self.assertEqual(outcomes[:3], ["subscribed"] * 3)
+        self.assertEqual(set(outcomes), {"subscribed", "rate_limited"})
+
+    def test_each_kind_of_change_in_a_transaction_counts_against_its_prefix(self):
+        instance = dict(service="web", id="a", port=1, ttl_s=0)
+        name = pipelined(self.node, ("POST", "/v1/register", instance))[0][1]["instance_id"]
+        service = "confman/service/default/web/"
+        for prefix, change in (
+                (service, lambda i: dict(kind="maintenance", instance_id=name, on=i % 2 == 0)),
+                (service, lambda i: dict(instance, kind="register", port=i + 2)),
+                ("confman/config/default/c", lambda i: dict(key="c", value=i))):
+            with self.subTest(change(0)):
+                quota = "/v1/quotas/prefix/" + prefix
+                answers = pipelined(
+                    self.node, ("PUT", quota, dict(rate=1, burst=1)),
+                    *(("POST", "/v1/txn", dict(changes=[change(i)])) for i in range(20)))
+                self.assertEqual({status for status, _ in answers[1:]} - {200}, {429})
