@@ -169,6 +169,12 @@ class SchemaTest(Door):
         self.assertEqual(told["code"], "schema_steps")
         self.put("run", "aaa")
 
+    def test_running_out_of_steps_reports_no_error_for_valid_items(self):
+        self.schema("steps", {"items": {"enum": list(range(20000))}})
+        refusal = self.put("steps", [19999] * 100, 422)
+        self.assertEqual(refusal["code"], "schema_steps")
+        self.assertNotIn("values allowed", json.dumps(refusal))
+
     def test_transactions(self):
         self.schema("both/", {"type": "number"})
         told = self.txn(422, {"key": "both/a", "value": 1}, {"key": "both/b", "value": "x"},

@@ -90,7 +90,8 @@ __attribute__((format(printf, 5, 6))) static void wrong(struct asking *a, struct
     struct span out[3];
     va_list list;
     f->ok = false;
-    if (a->quiet)
+    /* Once the steps are used up, every comparison fails, also that of a valid value. */
+    if (a->quiet || a->stopped)
         return;
     if (r->n == SCHEMA_ERRORS_MAX) {
         r->more = true;
