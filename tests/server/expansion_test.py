@@ -104,7 +104,7 @@ class ExpansionTest(Rest):
             return self.call("POST", "/v3/kv/txn", body={"success": [inner] * count})
 
         self.assertEqual(nested(5).status, 200)
-        self.assertIn("too many operations", nested(60).json["message"])
+        self.assertIn("scan too many keys", nested(60).json["message"])
 
     def test_rollback_of_more_bytes_than_a_log_entry_holds(self):
         keys = [self.name("k%d" % i) for i in range(36)]

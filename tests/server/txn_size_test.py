@@ -78,8 +78,8 @@ class RepetitionTest(ServerTest):
             self.api.Txn(pb.TxnRequest(success=[
                 nested([put(b"k%d/%d/%d" % (i, j, k)) for k in range(60)]) for j in range(60)]))
         delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
-        self.assertIn("too many operations", self.error([delete] * 128))
+        self.assertIn("scan too many keys", self.error([delete] * 128))
         scans = [get(b"k", range_end=b"l", max_mod_revision=1)] * 128
-        self.assertIn("too many operations", self.error(scans, failure=[put(b"unused")]))
+        self.assertIn("scan too many keys", self.error(scans, failure=[put(b"unused")]))
         self.api.Txn(pb.TxnRequest(success=[delete] * 3))
         self.assertFalse(self.exists(b"k0/0/0"))
