@@ -74,6 +74,16 @@ class AuditTest(DiscoveryTest):
             records = self.must("GET", "/v1/audit?user=" + user)["items"]
             self.assertEqual(any("token_owner" in record for record in records), found, user)
 
+    def test_deleting_what_does_not_exist_has_a_line(self):
+        paths = ["kv/none", "session/destroy/11111111-1111-1111-1111-111111111111"]
+        self.must("DELETE", paths[0])
+        self.must("PUT", paths[1])
+        self.must("PUT", "txn", [{"KV": {"Verb": "get-tree", "Key": "none"}}])
+        self.assertEqual(self.refusals(), [])
+        with open(self.log) as f:
+            self.assertEqual([line["path"] for line in map(json.loads, f) if "path" in line],
+                             ["/v1/" + path for path in paths])
+
     def test_a_refused_session_leaves_no_lease(self):
         session = self.must("PUT", "session/create")["ID"]
         self.must("PUT", "/v1/quotas/prefix/confman/session/", {"max_keys": 1})

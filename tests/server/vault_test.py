@@ -619,6 +619,9 @@ class AuditTest(unittest.TestCase):
         client.secrets.kv.v2.read_secret_version(path="a")
         client.secrets.transit.create_key(name="t")
         text = client.secrets.transit.encrypt_data(name="t", plaintext="eA==")["data"]["ciphertext"]
+        client.secrets.transit.generate_data_key(name="t", key_type="plaintext")
+        client.write("cubbyhole/mine", x="eA==")
+        client.read("cubbyhole/mine")
         client.secrets.transit.decrypt_data(name="t", ciphertext=text)
         client.logout(revoke_token=True)
 
@@ -627,9 +630,11 @@ class AuditTest(unittest.TestCase):
                 lines = [json.loads(line) for line in f]
             return {line["request"]: line for line in lines if line["door"] == "vault"}
         wait_until(lambda: "transit_decrypt" in told(), 10, "it is in the log")
-        for request in ("secret_read", "transit_decrypt", "txn"):
+        for request in ("secret_read", "transit_decrypt", "transit_datakey", "cubbyhole_read",
+                        "txn"):
             self.assertEqual((told()[request]["user"], told()[request]["result"]), ("ann", "ok"))
         self.assertEqual(told()["transit_decrypt"]["key"], "t")
+        self.assertEqual(told()["cubbyhole_read"]["path"], "mine")
         with open(log, encoding="utf-8") as f:
             self.assertNotIn("eA==", f.read())
 

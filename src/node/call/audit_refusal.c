@@ -50,3 +50,8 @@ void call_audit_cancellation(struct call *call)
         audit_log_rejected_write(call, r ? r->resources : NULL, r ? r->n_resources : 0,
                                  ERR_REQUEST_CANCELED);
 }
+
+void call_audit_write_without_change(const struct call_request *request)
+{
+    audit_log_write_without_change(request->call, request->resources, request->n_resources);
+}

@@ -208,6 +208,9 @@ void call_end_download(struct call *call, enum err e);
 /* True if the call requires a leader and there has been none for too long. */
 bool call_lacks_leader(const struct call *call);
 void call_end_leaderless(struct node *n);
+/* Refuses the blocking queries that must see every acknowledged write. This is for a stalled
+ * member, which would leave them waiting although their result has changed. */
+void call_end_strict_blocking_queries(struct node *n);
 /* Responds to the Compact requests with etcd's `physical` flag, which wait until the compacted
  * versions have been freed. */
 void call_finish_compactions(struct node *n);

@@ -65,6 +65,18 @@ void call_notify_health_watchers(struct node *n)
     }
 }
 
+/* Iterates backwards, because a refused request is replaced in the list by the last one. */
+void call_end_strict_blocking_queries(struct node *n)
+{
+    const struct serve *s = n->state.serve;
+    for (size_t i = s->waiting.n; i-- > 0;) {
+        struct call_request *request = i < s->waiting.n ? s->waiting.items[i] : NULL;
+        if (request && !request->call->ended && !request->writes &&
+            request->consistency == CALL_STRICT)
+            call_refuse(request, ERR_UNHEALTHY);
+    }
+}
+
 /* Ends the streams that require a leader (etcd's "hasleader" metadata). */
 void call_end_leaderless(struct node *n)
 {

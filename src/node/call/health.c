@@ -171,6 +171,7 @@ bool health_page_respond(struct call *call, const struct http_request *r)
 {
     struct node *n = call->node;
     struct probe probe, *p;
+    const char *why;
     if (!match_path(r->path, &probe))
         return false;
     if (!span_is(r->method, "GET") && !span_is(r->method, "HEAD")) {
@@ -187,12 +188,8 @@ bool health_page_respond(struct call *call, const struct http_request *r)
     bool reads = p->checks & 1 << LINEARIZABLE_READ;
     if (reads && n->state.stopping)
         read(call, ERR_STOPPED);
-    else if (reads && transfer_is_loading_snapshot(n))
-        read(call, ERR_UNHEALTHY);
-    else if (reads && replica_is_stalled(n))
-        read(call, ERR_UNHEALTHY);
-    else if (reads && !replica_leader_id(n))
-        read(call, ERR_NO_LEADER);
+    else if (reads && !status_is_ready(n, &why))
+        read(call, replica_leader_id(n) ? ERR_UNHEALTHY : ERR_NO_LEADER);
     else if (reads && !replica_can_skip_read_index(n))
         forward_await_read_index(n, &call->waiter, 0);
     else

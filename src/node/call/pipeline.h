@@ -60,6 +60,10 @@ bool call_begin_retry(struct call *call, unsigned attempts);
  * the loop time has reached limit_ms. */
 bool call_extend_quorum_wait(struct node *n, struct loop_timer *timer, int64_t limit_ms);
 
+/* True if /health/ready reports the member as ready, or would do so but for an election that has
+ * only just begun. Requests wait for such an election instead of failing. */
+bool status_is_ready_or_electing(const struct node *n);
+
 /* ---- describing a request ---- */
 
 enum call_consistency {
@@ -182,6 +186,8 @@ void call_submit(struct call *call, struct call_request *request);
 void call_detach_request_without_response(struct call_request *request);
 /* Audits the refusal of a write, and calls ops->refused. */
 void call_refuse(struct call_request *request, enum err e);
+/* Audits a write that succeeds without call_commit, because it has nothing to change. */
+void call_audit_write_without_change(const struct call_request *request);
 
 /* Proposes a write, or renews a lease; r need not outlive this function. Normally the write has the
  * caller's permissions, and each key is authorized again when the write is applied. If

@@ -57,6 +57,8 @@ static void calls_tick(struct node *n)
 {
     if (cluster_is_leaderless(n))
         call_end_leaderless(n);
+    if (replica_is_stalled(n))
+        call_end_strict_blocking_queries(n);
     slow_log_tick(n);
 }
 

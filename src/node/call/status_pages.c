@@ -1,6 +1,7 @@
 /* The status pages: /metrics, /health/live, /health/ready, /health/leader and /version. */
 #include "node/call/call_int.h"
 #include "base/check.h"
+#include "base/format.h"
 #include "node/call/gzip.h"
 #include "wire/json/json.h"
 
@@ -30,21 +31,35 @@ static const char *why_behind(const struct node *n)
     return replica_count_unapplied_entries(n) > READY_LAG_MAX ? "too far behind the leader" : NULL;
 }
 
-bool status_is_ready(const struct node *n, const char **why)
+/* Returns why this member is not ready, or "". The caller checks whether there is a leader. */
+static const char *why_not_ready(const struct node *n)
 {
-    *why = n->state.stopping                 ? "the server is stopping"
-           : replica_leader_id(n) == 0       ? "no leader"
+    bool empty = !n->machine.applied_index || cluster_is_catching_up_after_join(n);
+    return n->state.stopping                 ? "the server is stopping"
            : transfer_is_loading_snapshot(n) ? "a checkpoint is being loaded"
            : n->machine.applied_index < replica_last_index_at_startup(n)
                ? "the log is still being applied"
-           : cluster_lacks_required_auth(n)         ? "authentication is not enabled yet"
-           : !cluster_can_serve_reads(n)            ? "it has not received any data yet"
-           : why_behind(n)                          ? why_behind(n)
-           : n->state.serve->awaits_certificate     ? "its certificate lacks its new address"
-           : awaits_vote(n)                         ? "it was added and has no vote yet"
-           : !replica_cluster_version_is_settled(n) ? "the level is being raised"
-                                                    : "";
+           : cluster_lacks_required_auth(n) && !empty ? "authentication is not enabled yet"
+           : !cluster_can_serve_reads(n)              ? "it has not received any data yet"
+           : why_behind(n)                            ? why_behind(n)
+           : n->state.serve->awaits_certificate       ? "its certificate lacks its new address"
+           : awaits_vote(n)                           ? "it was added and has no vote yet"
+                                                      : "";
+}
+
+bool status_is_ready(const struct node *n, const char **why)
+{
+    *why = replica_leader_id(n) || n->state.stopping ? why_not_ready(n) : "no leader";
+    if (!**why && !replica_cluster_version_is_settled(n))
+        *why = "the level is being raised";
     return !**why;
+}
+
+bool status_is_ready_or_electing(const struct node *n)
+{
+    const char *why;
+    return replica_leader_id(n) ? status_is_ready(n, &why)
+                                : !cluster_is_leaderless(n) && !*why_not_ready(n);
 }
 
 static void set_response(struct http_answer *out, int status, const char *type, struct span body)
@@ -94,8 +109,11 @@ static void leader(struct node *n, struct arena *arena, struct http_answer *out)
 {
     const struct member *m = cluster_find_member(n, replica_leader_id(n));
     struct buf b;
+    const char *why;
     if (replica_is_leader(n) && !n->state.stopping) {
-        set_response(out, 200, "text/plain; charset=utf-8", SPAN("ok\n"));
+        bool ok = status_is_ready(n, &why);
+        set_response(out, ok ? 200 : 503, "text/plain; charset=utf-8",
+                     ok ? SPAN("ok\n") : arena_format_span(arena, "not ready: %s\n", why));
         return;
     }
     buf_open(&b, &n->alloc);

@@ -571,8 +571,8 @@ static void write_resources(struct jsonw *w, const struct call_resource *resourc
     jsonw_array_end(w);
 }
 
-static void log_refusal(struct call *call, const char *request,
-                        const struct call_resource *resources, size_t count, enum err e)
+static void log_unproposed(struct call *call, const char *request,
+                           const struct call_resource *resources, size_t count, enum err e)
 {
     if (call->audited || !call->conn || !call->node->state.config->audit)
         return;
@@ -594,18 +594,25 @@ static void log_refusal(struct call *call, const char *request,
         write_resources(&w, resources, count);
     else if (call->rest && call->rest->request.type == REQUEST_TXN)
         write_requested_keys(&w, &call->rest->request.txn);
-    audit_end(call->node, note, e, NULL, NULL);
+    const struct reply unchanged = { .revision = kv_revision(call->node->machine.kv) };
+    audit_end(call->node, note, e, e == ERR_OK ? &unchanged : NULL, NULL);
 }
 
 void audit_log_rejected_write(struct call *call, const struct call_resource *resources,
                               size_t count, enum err e)
 {
-    log_refusal(call, "write", resources, count, e);
+    log_unproposed(call, "write", resources, count, e);
+}
+
+void audit_log_write_without_change(struct call *call, const struct call_resource *resources,
+                                    size_t count)
+{
+    log_unproposed(call, "write", resources, count, ERR_OK);
 }
 
 void audit_log_oversized(struct call *call, enum err e)
 {
-    log_refusal(call, "oversized", NULL, 0, e);
+    log_unproposed(call, "oversized", NULL, 0, e);
 }
 
 /* ---- the file ---- */

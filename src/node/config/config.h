@@ -112,5 +112,8 @@ struct call_resource;
  * It does nothing if the call has already been logged (call->audited). */
 void audit_log_rejected_write(struct call *call, const struct call_resource *resources,
                               size_t count, enum err e);
+/* Logs a write that succeeded without a proposal, because it had nothing to change. */
+void audit_log_write_without_change(struct call *call, const struct call_resource *resources,
+                                    size_t count);
 /* Logs a request that is refused for its size. It may be a write that was never decoded. */
 void audit_log_oversized(struct call *call, enum err e);

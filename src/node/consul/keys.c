@@ -367,6 +367,8 @@ static void plan_ops(struct consul_query *q)
         q->step = ops_failed;
         call_refuse(&q->request, ERR_PRECONDITION);
     } else {
+        if (q->request.writes)
+            call_audit_write_without_change(&q->request);
         respond_with_outcome(q, kv_revision(n->machine.kv));
     }
 }
@@ -602,6 +604,7 @@ static void renew_or_destroy_session(struct consul_query *q)
     if (!there && renews) {
         session_renewed(q, &(struct reply){ .type = REQUEST_LEASE_RENEW });
     } else if (!there) {
+        call_audit_write_without_change(&q->request);
         respond_with_bool(q, true);
     } else if (!may_control_session(q)) {
         call_refuse(&q->request, ERR_PERMISSION_DENIED);

@@ -587,9 +587,10 @@ enum err login_set_request_author(struct call *call, struct request *r)
     if (!auth_enabled(n->machine.auth)) {
         r->author = buf_all(&call->from->author);
         bool required = call->from->asks || cluster_lacks_required_auth(n);
-        return required && r->type != REQUEST_AUTH_STATUS && r->type != REQUEST_HEALTH
-                   ? ERR_OPEN_ADDRESS
-                   : ERR_OK;
+        if (!required || r->type == REQUEST_AUTH_STATUS || r->type == REQUEST_HEALTH)
+            return ERR_OK;
+        /* A member without its complete state may not know yet that authentication is enabled. */
+        return cluster_can_serve_reads(n) ? ERR_OPEN_ADDRESS : ERR_UNHEALTHY;
     }
     reauthenticate(call);
     r->author = c->who ? principal_name(c->who) : SPAN_NONE;

@@ -199,6 +199,9 @@ static bool on_iteration(struct node *n)
 static void on_tick(struct node *n)
 {
     n->state.mesh->logged = 0;
+    /* Make the clients of a stalled member move to one that receives changes. */
+    if (replica_is_stalled(n))
+        mesh_end_xds_streams(n);
     follow_regions(n);
     /* Update the xDS streams on every tick, for two reasons. The ranking of regions by distance may
      * have changed. Also, an earlier update may have skipped streams whose clients read too

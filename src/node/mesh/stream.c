@@ -145,7 +145,8 @@ static void open_session(struct call_request *request)
     struct mesh_stream *s = request->context;
     struct call *call = s->call;
     struct mesh *m = call->node->state.mesh;
-    enum err e = call->node->subsystems.hooks->stream_admit(call);
+    enum err e = replica_is_stalled(call->node) ? ERR_UNHEALTHY
+                                                : call->node->subsystems.hooks->stream_admit(call);
     if (e != ERR_OK) {
         call_refuse(request, e);
         return;
@@ -206,6 +207,15 @@ void mesh_handle_xds_request(struct call *call, struct span message)
         call_finish(call, GRPC_INVALID_ARGUMENT, why);
     else
         mesh_schedule_xds_push(n);
+}
+
+void mesh_end_xds_streams(struct node *n)
+{
+    for (struct mesh_stream *s = n->state.mesh->streams, *next; s; s = next) {
+        next = s->next;
+        if (!s->call->ended)
+            call_refuse(&s->request, ERR_UNHEALTHY);
+    }
 }
 
 void mesh_streams_reauthorize(struct node *n)

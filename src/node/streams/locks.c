@@ -542,7 +542,7 @@ void locks_handle_leader_query(struct call *call, const struct request *r)
         read_leader(call, r);
         return;
     }
-    enum err e = admit_contender(call, r);
+    enum err e = replica_is_stalled(call->node) ? ERR_UNHEALTHY : admit_contender(call, r);
     if (e != ERR_OK) {
         call_end(call, e);
         return;
@@ -590,6 +590,17 @@ void locks_reauthorize(struct node *n)
             set_due(l);
             node_request_loop_iteration(n);
         }
+    }
+}
+
+void locks_end_observers(struct node *n)
+{
+    for (struct contender *l = n->state.streams->locks.first; l; l = l->next) {
+        if (l->step != STEP_OBSERVE || l->call->ended || l->denied != ERR_OK)
+            continue;
+        l->denied = ERR_UNHEALTHY;
+        set_due(l);
+        node_request_loop_iteration(n);
     }
 }
 

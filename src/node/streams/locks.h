@@ -36,6 +36,8 @@ void locks_close(struct node *n);
 /* Handles the Lock and Election requests that write: the types from REQUEST_LOCK to
  * REQUEST_RESIGN. */
 void locks_handle_write_request(struct call *call, const struct request *r);
+/* Ends all Observe streams as unavailable. Calls that wait for a lock keep their place. */
+void locks_end_observers(struct node *n);
 /* Handles REQUEST_LEADER and REQUEST_OBSERVE, once the state is recent enough to read. */
 void locks_handle_leader_query(struct call *call, const struct request *r);
 

@@ -177,8 +177,10 @@ static void tick(struct node *n)
     if (cluster_is_leaderless(n))
         watch_stream_end_on_leader_loss(n);
     /* End the streams of a stalled member, so that clients move to one that receives changes. */
-    if (replica_is_stalled(n))
+    if (replica_is_stalled(n)) {
         stop_all(n);
+        locks_end_observers(n);
+    }
     follow_region_table(n);
     watch_stream_end_if_ahead_of_store(n);
     subscription_tick(n);

@@ -160,6 +160,11 @@ static bool deny(struct vault_work *w, enum err e)
         audit_log_sensitive_read(w->call, backup ? "transit_backup" : "transit_export", names, &key,
                                  1, e);
     }
+    if (w->route && w->route->op == VAULT_CUBBYHOLE && w->request.method == VAULT_GET) {
+        static const char *const names[] = { "path" };
+        struct span path = span_text(w->names.name);
+        audit_log_sensitive_read(w->call, "cubbyhole_read", names, &path, 1, e);
+    }
     w->node->metrics.vault_denied += e == ERR_PERMISSION_DENIED;
     w->node->metrics.tokens_refused += e == ERR_AUTH_TOKEN;
     return vault_check_err(w, e);

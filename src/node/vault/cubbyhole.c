@@ -76,10 +76,14 @@ bool vault_on_cubbyhole(struct vault_work *w)
             vault_list_key_names(w, w->names.name[0] ? VAULT_TEXT(w, "%s/", place) : place, false));
     if (w->request.method == VAULT_POST)
         return write_entry(w, h, place);
-    if (w->request.method == VAULT_DEL)
+    if (w->request.method == VAULT_DEL) {
         vault_remove(w, place);
-    else
-        w->out.data_text = read_entry(w, h, place);
+        return true;
+    }
+    static const char *const names[] = { "path" };
+    struct span path = span_text(w->names.name);
+    w->out.data_text = read_entry(w, h, place);
+    audit_log_sensitive_read(w->call, "cubbyhole_read", names, &path, 1, w->err);
     return true;
 }
 

@@ -37,9 +37,9 @@ static bool set_health_status(struct vault_work *w, const char *parameter, int s
     return true;
 }
 
-/* Every member serves all requests, so no member is a standby in Vault's sense. A member that has
- * no leader or no complete state, or whose cluster is not an active region, responds like a Vault
- * standby that cannot reach the active node. */
+/* Every member serves all requests, so no member is a standby in Vault's sense. A member that is
+ * not ready, or whose cluster is not an active region, responds like a Vault standby that cannot
+ * reach the active node. */
 bool vault_on_health(struct vault_work *w)
 {
     struct secret_answer s;
@@ -61,8 +61,7 @@ bool vault_on_health(struct vault_work *w)
         return set_health_status(w, "uninitcode", 501);
     if (s.sealed)
         return set_health_status(w, "sealedcode", 503);
-    if (cluster_can_serve_reads(w->node) && !cluster_is_leaderless(w->node) &&
-        !region_inactive_reason(w->node))
+    if (status_is_ready_or_electing(w->node) && !region_inactive_reason(w->node))
         return set_health_status(w, "activecode", 200);
     json_object_set_new(out, "standby", json_true());
     json_object_set_new(out, "ha_connection_healthy", json_false());

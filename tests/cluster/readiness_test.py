@@ -1,0 +1,102 @@
+"""A member that cannot serve says so at every health check, and makes waiting clients move."""
+import time
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import grpc
+import pytest
+
+from lib import mesh_kit
+from lib.cluster import Cluster, Member
+from lib.discovery import Request
+from lib.dns_client import connects
+from lib.etcd_api import pb
+from lib.node import free_port, wait_until
+from lib.seal import make_key
+
+pytestmark = pytest.mark.check
+SECONDS = 60
+HEALTHY = {"/health/ready": 200, "/health": 200, "/readyz": 200, "sys/health": 200}
+UNHEALTHY = {"/health/ready": 503, "/health": 503, "/readyz": 503, "sys/health": 474}
+
+
+def port_of(member: Member, flag: str) -> int:
+    return int(member.args[member.args.index(flag) + 1].split(":")[1])
+
+
+def health(member: Member) -> dict[str, int]:
+    vault = port_of(member, "--vault-listen")
+    return {path: (Request(member.port, "GET", path) if path.startswith("/")
+                   else Request(vault, "GET", "/v1/" + path)).result()[0] for path in HEALTHY}
+
+
+@pytest.fixture(name="cluster")
+def proxied_cluster(tmp_path: Path) -> Iterator[Cluster]:
+    cluster = Cluster(3, proxied=True, args=(
+        "--seal-key-file", make_key(str(tmp_path)), "--raft-keep-bytes", "1048576",
+        "--checkpoint-log-bytes", "1048576", "--snapshot-bytes-per-second", "1000000"))
+    for member in cluster.members.values():
+        member.args = [*member.args, "--listen-consul", "127.0.0.1:%d" % free_port(),
+                       "--vault-listen", "127.0.0.1:%d" % free_port()]
+    with cluster:
+        for member in cluster.members.values():
+            wait_until(lambda m=member: health(m) == HEALTHY, SECONDS, "the member is healthy")
+        yield cluster
+
+
+def test_a_member_that_receives_a_checkpoint_is_unhealthy(cluster: Cluster) -> None:
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    follower.kill()
+    with closing(leader.api()) as api:
+        for i in range(60):
+            done = api.Put(pb.PutRequest(key=b"%d" % (i % 30), value=bytes(1_000_000)), timeout=30)
+        api.Compact(pb.CompactionRequest(revision=done.header.revision), timeout=30)
+    follower.start()
+    wait_until(lambda: follower.status() and follower.status().leader, SECONDS, "it has a leader")
+    assert health(follower) == UNHEALTHY
+    assert follower.metrics()["confman_snapshots_received_total"] == 0
+
+
+def test_a_stalled_member_is_unhealthy_and_ends_its_streams(cluster: Cluster) -> None:
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    consul = port_of(follower, "--listen-consul")
+    assert Request(consul, "PUT", "/v1/kv/a", 1).result()[0] == 200
+    first = Request(consul, "GET", "/v1/kv/a")
+    first.result()
+    query = Request(consul, "GET", "/v1/kv/a?index=" + first.headers["x-consul-index"])
+    with closing(follower.api()) as api, grpc.insecure_channel(follower.endpoint) as channel:
+        api.Put(pb.PutRequest(key=b"election/1", value=b"ann"), timeout=SECONDS)
+        observer = api.Observe(pb.LeaderRequest(name=b"election"), timeout=SECONDS)
+        assert next(observer).kv.value == b"ann"
+        with closing(mesh_kit.Stream(channel)) as xds:
+            xds.fetch(mesh_kit.CLUSTERS)
+
+            # Raise the delay in steps, so that the follower never misses its leader's heartbeats.
+            for delay_ms in range(250, 7001, 250):
+                cluster.proxy.tell("delay", leader.number, follower.number, delay_ms)
+                time.sleep(0.3)
+            wait_until(lambda: follower.metrics()["confman_stalled"], SECONDS, "it is stalled")
+
+            assert health(follower) == UNHEALTHY
+            assert query.result() == (500, "No cluster leader")
+            with closing(mesh_kit.Stream(channel)) as late:
+                late.send(mesh_kit.CLUSTERS)
+                for stream in (observer, xds.call, late.call):
+                    with pytest.raises(grpc.RpcError) as ended:
+                        next(stream)
+                    assert ended.value.code() == grpc.StatusCode.UNAVAILABLE
+    cluster.proxy.tell("delay", leader.number, follower.number, 0)
+    wait_until(lambda: health(follower) == HEALTHY, SECONDS, "the follower recovers")
+
+
+def test_an_empty_member_that_requires_authentication_is_unavailable(tmp_path: Path) -> None:
+    password = tmp_path / "password"
+    password.touch(0o600)
+    password.write_text("secret\n")
+    with closing(Cluster(2, args=("--initial-root-password-file", str(password)))) as cluster:
+        member = next(iter(cluster.members.values()))
+        member.start()
+        wait_until(lambda: connects(member.port), SECONDS, "the member listens")
+        status, problem = Request(member.port, "GET", "/v1/status").result()
+        assert (status, problem["code"]) == (503, "unhealthy")
