@@ -62,6 +62,10 @@ static bool postpone_request(struct call *call)
     if (kind == GRPC_WATCH || kind == GRPC_KEEP_ALIVE || kind == GRPC_REFLECTION ||
         kind == GRPC_DISCOVERY || call->asked || !call_must_be_postponed(call))
         return false;
+    /* A postponed message is kept inflated, so a little input could occupy much memory. */
+    const struct serve *s = call->node->state.serve;
+    if (net_memory_used_bytes(s->net) > s->queue_bytes_max)
+        return false;
     call_postpone(call, resume_messages, ERR_OK);
     return true;
 }
