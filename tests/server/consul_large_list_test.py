@@ -121,6 +121,47 @@ class ConsulLargeListTest(unittest.TestCase):
         self.assertEqual(gzip.decompress(self.ok(LISTS[0], encoding="gzip")), plain)
         self.assertEqual(json.loads(self.ok(LISTS[0] + "?pretty")), json.loads(plain))
 
+    def register_large_instances(self, numbers: range) -> None:
+        """Each instance adds about 1 MB to a lookup, because every check repeats its tags."""
+        for i in numbers:
+            self.ok("agent/service/register", dict(
+                Name="web", ID=f"large{i}", Port=1, Tags=[f"{k:0100}" for k in range(330)],
+                Checks=[dict(TTL="1h", Status="critical")] * 30))
+
+    def test_a_worker_thread_writes_the_lookups_of_a_large_service(self) -> None:
+        self.start()
+        self.register_samples()
+        keys = self.enable_auth()
+        paths = [path + "/web?node-meta=rack:r0" + query for path, condition in (
+            ("health/service", "Service.Port == 81"), ("catalog/service", "ServicePort == 81"),
+            ("health/checks", "Status == passing"))
+            for query in ("&filter=" + urllib.parse.quote(condition), "")]
+        paths += ["health/service/web?passing", "health/service/web?tag=t2",
+                  "health/state/warning"]
+        small = {(path, key): self.ok(path, key=key) for path in paths for key in keys}
+        self.assertFalse(self.has_worker())
+        self.register_large_instances(range(20))
+        for (path, key), expected in small.items():
+            self.assertEqual(self.ok(path, key=key), expected, path)
+        self.assertTrue(self.has_worker())
+        self.assertEqual(self.ok("health/service/web", key=keys[2]), b"[]")
+
+    def test_pretty_and_responses_of_the_core_thread_are_limited(self) -> None:
+        self.start()
+        self.register_large_instances(range(2))
+        plain = json.loads(self.ok("health/service/web"))
+        self.assertFalse(self.has_worker())
+        status, pretty, index = self.request("health/service/web?pretty")
+        self.assertEqual((status, pretty.decode()), (200, json.dumps(plain, indent=4) + "\n"))
+        self.assertGreater(index, 0)
+        self.assertTrue(self.has_worker())
+
+        self.register_large_instances(range(2, 70))
+        self.assertEqual(len(json.loads(self.ok("health/service/web"))), 70)
+        self.assertEqual(self.request("health/service/web?pretty")[:2],
+                         (413, b"The response is too large to indent: remove ?pretty"))
+        self.assertEqual(self.request("agent/checks")[0], 413)
+
     def test_concurrent_lists_include_earlier_writes_and_match_their_index(self) -> None:
         def write_and_list(number: int) -> tuple[int, int]:
             self.add_filler(number)

@@ -231,6 +231,8 @@ struct instance_iterator {
 static struct instance_iterator each_instance(const struct consul_response_writer *t)
 {
     const struct consul_call *c = t->call;
+    if (t->service)
+        return (struct instance_iterator){ .service = t->service };
     struct instance_iterator e = { .service = catalog_find_service(t->view->catalog, c->name_space,
                                                                    c->name) };
     if (e.service && !consul_may_read_service(t, e.service->key))
@@ -870,6 +872,12 @@ void consul_run_response_writer(struct consul_response_writer *t,
     arena_close(&t->record);
     arena_close(&t->own);
     arena_close(&t->parse);
+}
+
+void consul_write_service_lookup(struct consul_response_writer *t)
+{
+    CHECK(t->service);
+    answers[t->call->op](t);
 }
 
 void consul_build_read_response(const struct consul_call *c, const struct consul_view *view,

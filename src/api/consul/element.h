@@ -8,6 +8,8 @@
 struct consul_response_writer {
     const struct consul_call *call;
     const struct consul_view *view;
+    /* If set, a lookup lists this copy of its service instead of the one in view->catalog. */
+    const struct catalog_service *service;
     struct arena *arena;
     /* Scratch arenas for the current instance, for short-lived values, and for filtering one
      * element. */
@@ -127,8 +129,10 @@ void consul_respond_one_service(struct consul_response_writer *t,
 void consul_respond_health_status(struct consul_response_writer *t, enum catalog_status status);
 void consul_respond_health_not_found(struct consul_response_writer *t);
 
-/* ---- parts of the lists of the whole catalog (answer.c) ---- */
+/* ---- parts of the large lists (answer.c) ---- */
 
+/* Writes the response to health/service, health/checks or catalog/service for t->service. */
+void consul_write_service_lookup(struct consul_response_writer *t);
 /* True if the node has a visible instance or a record, and the caller may read the node. */
 bool consul_node_is_visible(const struct consul_response_writer *t, const struct catalog_agent *a);
 /* Writes the checks of the node, and of those of its instances that the caller may read. */

@@ -1,4 +1,4 @@
-/* Copies the data for a list of the whole catalog, and writes the list from that copy. */
+/* Copies the data for a large list, and writes the list from that copy. */
 #include "api/consul/snapshot.h"
 #include "api/consul/element.h"
 #include "base/check.h"
@@ -14,18 +14,50 @@ struct element {
 struct consul_snapshot {
     struct consul_call call; /* has the filter's text, but not the compiled filter */
     struct span datacenter;
-    struct element *first;
+    struct element *first;                 /* for a list of the whole catalog */
+    const struct catalog_service *service; /* for the lookup of one service */
 };
 
-static bool has_many_instances(const struct catalog *catalog, struct span ns)
+static bool is_lookup(enum consul_op op)
+{
+    return op == CONSUL_HEALTH_SERVICE || op == CONSUL_HEALTH_CHECKS ||
+           op == CONSUL_CATALOG_SERVICE;
+}
+
+/* Estimates the JSON of an instance or node with its checks. Each check repeats the instance's
+ * tags, which are part of its record. */
+static size_t estimate_instance_bytes(const struct catalog_instance *i)
+{
+    enum { FIELD_NAME_BYTES = 400 };
+    if (!i || !i->record)
+        return 0;
+    return (FIELD_NAME_BYTES + (size_t)i->record->value_size) * (1u + i->n_checks) +
+           (i->health ? i->health->value_size : 0) +
+           (i->maintenance ? i->maintenance->value_size : 0);
+}
+
+/* Stops counting above CONSUL_LARGE_LIST_BYTES. */
+static size_t estimate_service_bytes(const struct catalog_service *s)
+{
+    size_t bytes = 0;
+    for (uint32_t k = 0; s && k < s->instances.n && bytes <= CONSUL_LARGE_LIST_BYTES; k++)
+        bytes += estimate_instance_bytes(s->instances.items[k]) +
+                 estimate_instance_bytes(s->instances.items[k]->agent->itself);
+    return bytes;
+}
+
+static bool has_many_or_large_instances(const struct catalog *catalog, struct span ns)
 {
     struct catalog_iterator walk;
-    size_t n = 0;
+    size_t n = 0, bytes = 0;
     catalog_iterate_services(catalog, ns, &walk);
-    for (const struct catalog_service *s;
-         n <= CONSUL_LARGE_LIST_ITEMS && (s = catalog_next_service(&walk)) != NULL;)
+    for (const struct catalog_service *s; (s = catalog_next_service(&walk)) != NULL;) {
         n += s->instances.n;
-    return n > CONSUL_LARGE_LIST_ITEMS;
+        bytes += estimate_service_bytes(s);
+        if (n > CONSUL_LARGE_LIST_ITEMS || bytes > CONSUL_LARGE_LIST_BYTES)
+            return true;
+    }
+    return false;
 }
 
 static bool has_many_nodes(const struct catalog *catalog, struct span ns)
@@ -40,14 +72,16 @@ static bool has_many_nodes(const struct catalog *catalog, struct span ns)
 
 bool consul_list_is_large(const struct consul_call *c, const struct catalog *catalog)
 {
-    if (catalog_count_instances(catalog) <= CONSUL_LARGE_LIST_ITEMS)
-        return false;
+    if (is_lookup(c->op))
+        return estimate_service_bytes(catalog_find_service(catalog, c->name_space, c->name)) >
+               CONSUL_LARGE_LIST_BYTES;
     if (c->op == CONSUL_HEALTH_STATE)
-        return has_many_instances(catalog, c->name_space) || has_many_nodes(catalog, c->name_space);
+        return has_many_or_large_instances(catalog, c->name_space) ||
+               has_many_nodes(catalog, c->name_space);
     if (c->op == CONSUL_CATALOG_NODES)
         return has_many_nodes(catalog, c->name_space);
     return c->op == CONSUL_CATALOG_SERVICES && !consul_is_unfiltered_service_list(c) &&
-           has_many_instances(catalog, c->name_space);
+           has_many_or_large_instances(catalog, c->name_space);
 }
 
 /* ---- copying ---- */
@@ -111,8 +145,26 @@ static void add_nodes(struct snapshot_builder *b)
     }
 }
 
+/* The copy has no instances if the caller may not read the service. */
+static const struct catalog_service *copy_requested_service(struct snapshot_builder *b)
+{
+    static const struct catalog_service none;
+    const struct consul_call *c = b->reader.call;
+    const struct catalog_service *s =
+        catalog_find_service(b->reader.view->catalog, c->name_space, c->name);
+    if (!s || !consul_may_read_service(&b->reader, s->key))
+        return &none;
+    struct catalog_service *copy = catalog_copy_service(&b->copier, s);
+    map_set(&b->readable, (uintptr_t)s, copy);
+    copy_instances(b, &s->instances, &copy->instances);
+    return copy;
+}
+
 static struct consul_call copy_request(const struct consul_call *c, struct arena *arena)
 {
+    struct span *tags = ARENA_ARRAY(arena, struct span, c->n_tags);
+    for (size_t i = 0; i < c->n_tags; i++)
+        tags[i] = arena_copy(arena, c->tags[i]);
     struct catalog_pair *meta = ARENA_ARRAY(arena, struct catalog_pair, c->n_node_meta);
     for (size_t i = 0; i < c->n_node_meta; i++)
         meta[i] = (struct catalog_pair){ arena_copy(arena, c->node_meta[i].name),
@@ -120,6 +172,9 @@ static struct consul_call copy_request(const struct consul_call *c, struct arena
     return (struct consul_call){ .op = c->op,
                                  .kind = c->kind,
                                  .name = arena_copy(arena, c->name),
+                                 .tags = tags,
+                                 .n_tags = c->n_tags,
+                                 .passing = c->passing,
                                  .node_meta = meta,
                                  .n_node_meta = c->n_node_meta,
                                  .filter_text = arena_copy(arena, c->filter_text) };
@@ -135,9 +190,13 @@ const struct consul_snapshot *consul_snapshot_create(const struct consul_call *c
     s->datacenter = arena_copy(arena, view->datacenter);
     catalog_copier_open(&b.copier, arena);
     map_open(&b.readable, arena->alloc);
-    add_services(&b);
-    if (c->op != CONSUL_CATALOG_SERVICES)
-        add_nodes(&b);
+    if (is_lookup(c->op)) {
+        s->service = copy_requested_service(&b);
+    } else {
+        add_services(&b);
+        if (c->op != CONSUL_CATALOG_SERVICES)
+            add_nodes(&b);
+    }
     map_close(&b.readable);
     catalog_copier_close(&b.copier);
     return s;
@@ -193,6 +252,15 @@ static void write_checks(struct consul_response_writer *t)
     jsonw_array_end(&t->w);
 }
 
+static const struct filter_field *filter_fields(enum consul_op op)
+{
+    if (op == CONSUL_CATALOG_SERVICES || op == CONSUL_CATALOG_SERVICE)
+        return consul_flat_fields;
+    if (op == CONSUL_HEALTH_SERVICE)
+        return consul_entry_fields;
+    return op == CONSUL_CATALOG_NODES ? consul_node_fields : consul_check_fields;
+}
+
 void consul_snapshot_write(const struct consul_snapshot *s, size_t bytes_max, struct buf *body,
                            struct arena *arena, struct http_answer *out)
 {
@@ -202,17 +270,16 @@ void consul_snapshot_write(const struct consul_snapshot *s, size_t bytes_max, st
     struct consul_view view = { .datacenter = s->datacenter, .charge = check_size, .context = &w };
     if (call.filter_text.len) {
         const char *why;
-        const struct filter_field *fields = services ? consul_flat_fields
-                                            : nodes  ? consul_node_fields
-                                                     : consul_check_fields;
-        call.filter = consul_filter_compile(call.filter_text, fields, arena, &why);
+        call.filter = consul_filter_compile(call.filter_text, filter_fields(call.op), arena, &why);
         CHECK(call.filter); /* The same text was compiled when the request was parsed. */
     }
-    w.t =
-        (struct consul_response_writer){ .call = &call, .view = &view, .arena = arena, .out = out };
+    w.t = (struct consul_response_writer){
+        .call = &call, .view = &view, .service = s->service, .arena = arena, .out = out
+    };
     consul_run_response_writer(&w.t,
-                               services ? write_services
-                               : nodes  ? write_nodes
-                                        : write_checks,
+                               s->service ? consul_write_service_lookup
+                               : services ? write_services
+                               : nodes    ? write_nodes
+                                          : write_checks,
                                body);
 }

@@ -1,10 +1,15 @@
-/* snapshot: writes a list of the whole catalog from a copy, so that a worker thread can do it.
- * The lists are health/state, catalog/nodes, and catalog/services with ?filter or ?node-meta. */
+/* snapshot: writes a large list from a copy of the catalog, so that a worker thread can do it.
+ * The lists are health/state, catalog/nodes, catalog/services with ?filter or ?node-meta, and the
+ * lookups of one service: health/service, health/checks and catalog/service. */
 #pragma once
 #include "api/consul/consul.h"
 
-/* A list is large if it has to examine more than this many instances or nodes. */
-enum { CONSUL_LARGE_LIST_ITEMS = 4096 };
+enum {
+    /* A list of the whole catalog is large if it has to examine more instances or nodes. */
+    CONSUL_LARGE_LIST_ITEMS = 4096,
+    /* A list of instances or checks is large if its estimated size is above this. */
+    CONSUL_LARGE_LIST_BYTES = 16 << 20,
+};
 
 struct consul_snapshot;
 

@@ -1,5 +1,5 @@
 /* Caches the responses to Consul catalog queries, so that identical queries share one encoding.
- * A worker thread writes large lists of the whole catalog, so that other clients do not wait. */
+ * A worker thread writes large lists, so that other clients do not wait. */
 #include "api/consul/snapshot.h"
 #include "base/check.h"
 #include "core/auth/auth.h"

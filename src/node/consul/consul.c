@@ -24,19 +24,15 @@ static void add_agent_headers(struct call *call, struct http_answer *a)
 
 void consul_respond(struct call *call, const struct http_answer *a)
 {
-    struct http_answer pretty = *a;
-    struct buf b;
+    struct http_answer complete = *a;
     call->node->metrics.requests_refused += a->status >= 400;
     if (consul_of(call)->agent_node.len)
-        add_agent_headers(call, &pretty);
-    buf_open(&b, &call->node->alloc);
+        add_agent_headers(call, &complete);
     if (consul_of(call)->call.pretty && a->body.len &&
-        span_is(a->headers[0].value, "application/json")) {
-        consul_indent_json(a->body, &b);
-        pretty.body = buf_all(&b);
-    }
-    call_answer_http(call, &pretty);
-    buf_close(&b);
+        span_is(a->headers[0].value, "application/json"))
+        consul_respond_indented(call, &complete);
+    else
+        call_answer_http(call, &complete);
 }
 
 void consul_respond_error(struct call *call, enum err e)
@@ -134,6 +130,14 @@ static size_t members_of(struct node *n, struct consul_member *out, size_t *self
     return count;
 }
 
+/* Limits the time for which one catalog response occupies the core thread. */
+static enum err charge_catalog_response(void *query, size_t bytes)
+{
+    enum { CORE_THREAD_BYTES_MAX = 64 << 20 };
+    return bytes > CORE_THREAD_BYTES_MAX ? ERR_ANSWER_TOO_LARGE
+                                         : consul_reserve_memory(query, bytes);
+}
+
 struct consul_view consul_view_for_query(struct consul_query *q, const struct catalog *c)
 {
     return (struct consul_view){ .catalog = c,
@@ -142,7 +146,7 @@ struct consul_view consul_view_for_query(struct consul_query *q, const struct ca
                                  .regions = registry_remote_catalogs(q->owner->node),
                                  .may_read = !q->request.auth_enabled ? NULL : may_read,
                                  .may_read_record = may_read_record,
-                                 .charge = consul_reserve_memory,
+                                 .charge = charge_catalog_response,
                                  .context = q };
 }
 

@@ -196,6 +196,8 @@ void consul_encode_catalog_response(struct consul_query *q, const struct catalog
 /* Reserves memory for a response that has grown to `bytes`; see call_reserve_response_memory. */
 enum err consul_reserve_memory(void *query, size_t bytes) MUST_CHECK;
 void consul_respond(struct call *call, const struct http_answer *a);
+/* Sends a JSON response indented, at once or later. Only consul_respond calls this (pretty.c). */
+void consul_respond_indented(struct call *call, const struct http_answer *a);
 /* True if the result differs from what the client already has. */
 bool consul_query_result_has_changed(const struct consul_query *q, const struct catalog *c);
 
